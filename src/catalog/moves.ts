@@ -57,9 +57,12 @@ const NAME_STATE = z.object({
   state: z.optional(GROUP_STATE),
   plan: z.optional(MOVE_PLAN),
   movedTo: z.optional(z.string()),
+  /** True if the name's entry is older than a recovery of this cluster. */
+  isRecovered: z.optional(z.boolean()),
 });
 const ARRIVAL = z.object({
   deployment: z.string(),
+  clusterId: z.optional(z.int()),
   /**
    * `unknown` means that this is the wrong cluster, that a recovery has lost the
    * decision, or that the group has been deleted since it arrived.
@@ -68,6 +71,7 @@ const ARRIVAL = z.object({
   hasName: z.boolean(),
   /** True if the name has got a group from a backup, which may be the moving one. */
   hasCopy: z.boolean(),
+  /** The mover of the previous release requires this field. */
   isRecovered: z.boolean(),
   /** The deployment to which this one has moved the name, or is moving it. */
   movedTo: z.optional(z.string()),
@@ -142,6 +146,7 @@ export class Moves<C, R, Q, A, E, M> implements MoveSteps {
       clusterId: this.#clusterId,
       plan,
       movedTo: this.#groups.entries.movedTo(name),
+      isRecovered: entry && this.#groups.entries.predatesRecovery(entry),
       state: member && {
         group: member.group,
         bytes: stateBytes ?? 0,
@@ -166,7 +171,7 @@ export class Moves<C, R, Q, A, E, M> implements MoveSteps {
         ? describeUnclaimed(unclaimed)
         : describePending(this.#findEntry(draftOf(name)) ?? entry);
       const advice = hint ??
-        "If that group is obsolete, delete it there and try again. Otherwise, choose another destination";
+        "If a recovery of the source has revived a group that had moved, delete the source's copy. If the destination's group is obsolete, delete that one and try again. Otherwise, choose another destination";
       throw groupExists(wait, ` in the destination. ${advice}`);
     }
     const { catalog, host, machine } = options;
@@ -229,6 +234,7 @@ export class Moves<C, R, Q, A, E, M> implements MoveSteps {
     const isLeaving = hasName && onward && entries.predatesRecovery(entry);
     return {
       deployment: this.deployment,
+      clusterId: this.#clusterId,
       verdict,
       hasName: hasName && !isLeaving,
       hasCopy: hasName && entry.isRestored === true && !isSource ||

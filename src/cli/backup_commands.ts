@@ -5,7 +5,7 @@
  */
 import fs from "node:fs";
 import process from "node:process";
-import { moveGroup } from "../admin/move/move_group.ts";
+import { moveGroupAmong } from "../admin/move/move_group.ts";
 import { MAX_PART_BYTES, uploadSchema } from "../admin/schemas.ts";
 import { uploadBackup } from "../admin/upload_client.ts";
 import { readFirstGroup } from "../codec/backup_set.ts";
@@ -154,6 +154,7 @@ export async function runGroupRestore(call: Invocation): Promise<CliExitCode> {
 export async function runGroupMove(call: Invocation): Promise<CliExitCode> {
   const { args: [name = ""], flags, io } = call;
   const [cancel, force] = [flags.has("cancel"), flags.has("force")];
+  const lost = call.all("lost");
   const [source, destination] = [call.servers, call.destination];
   let text = "";
   const tried = new Set<string>();
@@ -167,8 +168,9 @@ export async function runGroupMove(call: Invocation): Promise<CliExitCode> {
     tried.add(`${from.url} ${to.url}`);
     const steps = new Set<string>();
     const progress = (step: string) => steps.add(text = step);
-    const options = { from, to, cancel, force, progress, signal };
-    return await moveGroup(name, options).catch((error) => {
+    const options = { from, to, cancel, force, lost, progress, signal };
+    const { endpoints } = destination;
+    return await moveGroupAmong(name, options, endpoints).catch((error) => {
       // If a host has died, continue with another one.
       if (isRaftError(error, "groupMoving") && !signal.aborted) {
         return move(signal, error);
@@ -183,11 +185,9 @@ export async function runGroupMove(call: Invocation): Promise<CliExitCode> {
   const deployment = await showProgress(io, () => text, untilInterrupted(move));
   const canceled = [
     `group ${name} is not moving, and "${deployment}" serves it`,
-    ...force
-      ? [
-        "If the destination has a copy and ever runs again, delete the group there before clients connect",
-      ]
-      : [],
+    ...lost.map((one) =>
+      `If "${one}" has a copy and is ever recovered, delete the group there before clients connect`
+    ),
   ];
   call.print(
     { name, deployment },

@@ -25,7 +25,7 @@ import { formatBytes } from "../../util/format_bytes.ts";
 import { NUMBER_PREFIX } from "../../util/group_selector.ts";
 import { parseOrNull } from "../../util/parse_json.ts";
 import { redactUrls } from "../../util/redact.ts";
-import { sleep } from "../../util/timers.ts";
+import { sleep, within } from "../../util/timers.ts";
 import { errorSchema, uploadSchema } from "../schemas.ts";
 import { uploadBackup } from "../upload_client.ts";
 import { runMover, type RunStep } from "./mover.ts";
@@ -39,15 +39,22 @@ export interface MoveGroupOptions {
   /** Undoes an unfinished move, unless the group has arrived. @default {false} */
   readonly cancel?: boolean | undefined;
   /**
-   * Ends an unfinished move although the destination was lost or recovered, and
-   * cannot confirm whether the group has arrived. With `cancel`, you confirm that
-   * it is shut down for good, or neither serves the group nor has moved it to a
-   * cluster that does. Otherwise, you confirm that its group of this name is the
-   * moved one.
+   * Ends an unfinished move whose destination responds, but cannot confirm whether
+   * the group has arrived. With `cancel`, you confirm that it has no copy of the
+   * group. Otherwise, you confirm that its group of this name is the moved one.
    *
    * @default {false}
    */
   readonly force?: boolean | undefined;
+  /**
+   * The deployment names of clusters that may have the group of an unfinished
+   * move, but cannot be asked: its destination, or the cluster to which that has
+   * moved the group on. You confirm that they will never serve it. Naming a
+   * destination that responds, or any other cluster, is refused.
+   *
+   * @default {[]}
+   */
+  readonly lost?: readonly string[] | undefined;
   /** Receives a short description of the current step. */
   readonly progress?: ((text: string) => void) | undefined;
   /** Stops the mover. This leaves a move that has begun unfinished. */
@@ -59,11 +66,13 @@ const OPTIONS = z.strictObject({
   to: z.strictObject(ADMIN_ADDRESS),
   cancel: z.optional(z.boolean()),
   force: z.optional(z.boolean()),
+  lost: z.optional(z.array(z.string())),
   progress: z.optional(callback()),
   signal: z.optional(abortSignal()),
 });
 
 const MAX_EXCERPT_LENGTH = 200;
+const PROBE_MS = 5_000;
 
 /**
  * Moves a catalog's named group to another cluster, as `balsa groups move` does.
@@ -112,9 +121,18 @@ const MAX_EXCERPT_LENGTH = 200;
  * await moveGroup("acme", { from: east.admin, to: west.admin }); // "west"
  * ```
  */
-export async function moveGroup(
+export function moveGroup(
   name: string,
   options: MoveGroupOptions,
+): Promise<string> {
+  return moveGroupAmong(name, options);
+}
+
+/** @param endpoints All known URLs of the destination, including that of `to`. */
+export async function moveGroupAmong(
+  name: string,
+  options: MoveGroupOptions,
+  endpoints?: readonly string[],
 ): Promise<string> {
   parseOptions("Cannot move a group", z.object({ name: NAME }), { name });
   parseOptions("Cannot move a group", OPTIONS, options);
@@ -125,6 +143,7 @@ export async function moveGroup(
     name,
     signal,
   });
+  const urls = endpoints ?? [`${options.to.url}`];
   const copy = async (move: MovePlan) => {
     // By number, so that a late request cannot get a later group with this name.
     const path = `/groups/${NUMBER_PREFIX}${move.group}/backup`;
@@ -154,8 +173,11 @@ export async function moveGroup(
     id: crypto.randomUUID(),
     source: source.runStep,
     destination: destination.runStep,
+    findResponder: () => destination.findResponder(urls),
+    urls: urls.map((url) => redactUrls(url)).join(),
     cancel,
     force,
+    lost: options.lost ?? [],
     copy,
     progress,
     sleep: (ms) => sleep(ms, signal && { signal }),
@@ -168,6 +190,7 @@ class AdminClient {
   readonly #label: string;
   readonly #name: string;
   readonly #signal: AbortSignal | undefined;
+  #hasResponded = false;
 
   constructor(
     role: "source" | "destination",
@@ -211,9 +234,41 @@ class AdminClient {
     const context = `Got status ${status} from ${this.#label}`;
     const text = await readResponse(response, context);
     const parsed = z.safeParse(schema, parseOrNull(text));
+    this.#hasResponded ||= ok && parsed.success || isMemberError(text);
     if (ok && parsed.success) return parsed.data;
     throw toError(status, text, context);
   }
+
+  /** Also tries each URL with the other scheme, which is the likeliest mistake. */
+  async findResponder(urls: readonly string[]): Promise<string | undefined> {
+    if (this.#hasResponded) return redactUrls(this.#base);
+    const candidates = urls.flatMap((text) => {
+      const { host, pathname } = new URL(text);
+      const rest = host + pathname.replace(/\/$/, "");
+      return [`https://${rest}`, `http://${rest}`];
+    });
+    const end = new AbortController();
+    const probes = candidates.map((base) =>
+      within(this.#probe(base, end.signal), PROBE_MS).catch(() => false)
+    );
+    const responds = await Promise.all(probes);
+    end.abort();
+    this.#signal?.throwIfAborted();
+    return candidates.find((_, at) => responds[at]);
+  }
+
+  /** Sends no token and no input, so a member responds with an error. */
+  async #probe(base: string, signal: AbortSignal): Promise<boolean> {
+    const { ca, cert, key } = base.startsWith("https:") ? this.#address : {};
+    const url = `${base}/groups/-/move/describe`;
+    const address = { ca, cert, key, signal, url };
+    const response = await requestAdmin(address, { method: "POST" });
+    return isMemberError(await response.text());
+  }
+}
+
+function isMemberError(text: string): boolean {
+  return errorSchema.safeParse(parseOrNull(text)).success;
 }
 
 function toError(status: number, text: string, context: string): RaftError {

@@ -12,6 +12,7 @@ import {
   MIN_FENCE_MS,
   RaftError,
 } from "../../contracts/errors.ts";
+import { judge, judgeSilence, type Orders, Undecided } from "./judge.ts";
 
 const POLL_MS = 250;
 /** How long the mover waits for the source to serve again after a cancellation. */
@@ -26,14 +27,13 @@ export type RunStep = <S extends MoveStep>(
   input: StepInput<S>,
 ) => Promise<StepOutput<S>>;
 
-export interface MoverOptions {
-  readonly name: string;
+export interface MoverOptions extends Orders {
   /** The id of the plan, if this mover begins one. */
   readonly id: string;
   readonly source: RunStep;
   readonly destination: RunStep;
-  readonly cancel: boolean;
-  readonly force: boolean;
+  /** Returns a URL of the destination at which a member responds, if there is one. */
+  readonly findResponder: () => Promise<string | undefined>;
   /** Streams the fenced group's backup into a restore at the destination. */
   readonly copy: (plan: MovePlan) => Promise<void>;
   readonly sleep: (ms: number) => Promise<void>;
@@ -44,9 +44,6 @@ export interface MoverOptions {
 export function runMover(options: MoverOptions): Promise<string> {
   return new Mover(options).run();
 }
-
-/** Repeating the same command would not help. The message says what does. */
-class Undecided extends Error {}
 
 class Mover {
   readonly #options: MoverOptions;
@@ -61,14 +58,13 @@ class Mover {
   }
 
   async run(): Promise<string> {
-    const { cancel, force, progress, source } = this.#options;
+    const { cancel, progress, source } = this.#options;
     progress("checking both clusters");
     const found = await source("describe", null);
     const planned = found.plan ?? await this.#prepare(found);
     if (typeof planned === "string") return planned;
     const plan = found.plan ?? await this.#begin(planned);
-    const isForced = force && plan === found.plan;
-    const { failure, to } = await this.#decide(plan, found.deployment, isForced)
+    const { failure, to } = await this.#decide(plan, found)
       .catch((error) => Promise.reject(this.#unfinished(error)));
     const ending = to ? this.#finish({ ...plan, to }) : this.#cancel(plan);
     await ending.catch((error) => {
@@ -144,37 +140,23 @@ class Mover {
    */
   async #decide(
     plan: MovePlan,
-    from: string,
-    isForced: boolean,
-  ): Promise<{ to?: string; failure?: unknown }> {
-    const { cancel } = this.#options;
+    source: StepOutput<"describe">,
+  ): Promise<{ to?: string | undefined; failure?: unknown }> {
+    const { cancel, findResponder } = this.#options;
+    // The operator cannot vouch for a move that had not begun.
+    const orders = plan === source.plan
+      ? this.#options
+      : { ...this.#options, force: false, lost: [] };
     // Cancel after any failure, because that is the fastest way to serve again.
     const failure = cancel
       ? undefined
       : await this.#copy(plan).catch((error) => error);
-    const arrival = await this.#ask("decide", plan).catch((error) => {
-      if (!(cancel && isForced && isRaftError(error, "unreachable"))) {
-        throw error;
-      }
+    const arrival = await this.#ask("decide", plan).catch(async (error) => {
+      if (!(cancel && isRaftError(error, "unreachable"))) throw error;
+      judgeSilence(orders, plan, { error, responder: await findResponder() });
     });
     if (arrival === undefined) return {};
-    const { deployment: to, hasCopy, hasName, isRecovered, verdict } = arrival;
-    if (verdict === "arrived") {
-      if (!cancel) return { to };
-      throw new Undecided(
-        `"${to}" already serves it. Finish the move without --cancel, and then move it back`,
-      );
-    }
-    if (verdict === "refused") {
-      if (!hasCopy || cancel && isForced) return { failure };
-    } else if (to === from || to !== plan.to && !isRecovered) {
-      throw new Undecided(
-        `it is moving to "${plan.to}", but the destination's URL leads to "${to}". If "${plan.to}" is lost for good, use --cancel --force with a URL at which nothing responds`,
-      );
-    }
-    if (isForced && cancel && !hasName) return {};
-    if (isForced && !cancel && hasCopy) return { to };
-    throw new Undecided(advise(arrival, plan, from));
+    return { failure, to: judge(orders, plan, { arrival, source }) };
   }
 
   async #copy(plan: MovePlan): Promise<void> {
@@ -256,29 +238,4 @@ class Mover {
       { cause, outcome: "unknown" },
     );
   }
-}
-
-/** Explains the choices of an operator whom the destination leaves in doubt. */
-function advise(
-  { deployment, hasCopy, hasName, movedTo, verdict }: StepOutput<"decide">,
-  { to }: MovePlan,
-  from: string,
-): string {
-  const finish =
-    "If that copy has all of the source's writes, finish with --force, which deletes the source's copy";
-  // Only the operator can tell a third cluster from the source before a recovery.
-  const warning = movedTo === undefined || movedTo === from
-    ? ""
-    : `. However, "${deployment}" has begun or finished a move of this name to "${movedTo}". First end that move, and make sure that neither "${movedTo}" nor a later destination serves the group`;
-  if (verdict === "refused") {
-    return `"${deployment}" has refused this move, but got a group with this name in another way. ${finish}. If it is unrelated, use --cancel --force${warning}`;
-  }
-  return [
-    `"${deployment}" was recovered or has deleted the group, and cannot confirm whether it has arrived in "${to}". Check the destination's URL`,
-    ...hasName ? ["It serves a group with this name, which may be older"] : [],
-    ...hasCopy ? [finish] : [],
-    `To serve the source's copy again, without any writes that the destination has accepted, ${
-      hasName ? "delete it there, and " : ""
-    }use --cancel --force${warning}`,
-  ].join(". ");
 }

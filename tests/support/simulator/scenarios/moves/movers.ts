@@ -5,7 +5,7 @@
  * @module
  */
 import { runMover, type RunStep } from "../../../../../src/admin/move/mover.ts";
-import { moveOf, type MovePlan } from "../../../../../src/catalog/entries.ts";
+import type { MovePlan } from "../../../../../src/catalog/entries.ts";
 import { isRaftError, RaftError } from "../../../../../src/contracts/errors.ts";
 import type { SimRandom } from "../../../../../src/simulator/base/prng.ts";
 import { fail } from "../../../../../src/simulator/base/violation.ts";
@@ -35,6 +35,7 @@ interface Command {
   readonly to: Site;
   readonly cancel?: boolean;
   readonly force?: boolean;
+  readonly lost?: readonly string[];
   /** The operator presses Ctrl-C after this many requests. */
   readonly maxCalls?: number;
 }
@@ -62,6 +63,7 @@ export class Movers {
       [{}],
       [{ cancel: true }],
       [{ cancel: true }, {}],
+      [{ cancel: true, force: true }],
       [{ from: to, to: from, cancel: random.chance(0.5) }],
       [{ to: from, cancel: random.chance(0.5), force: true }],
     ]);
@@ -108,12 +110,9 @@ export class Movers {
       const { message } = result;
       from.waiting.set(expected, message);
       // The operator cannot tell which copy is better, so either may stay.
-      const mayFinish = message.includes("finish with --force");
-      const cancel = mayFinish
-        ? this.#random.chance(0.5)
-        : message.includes("--cancel --force");
-      advice = { cancel, force: message.includes("--force") };
-      if (cancel && message.includes("delete it there")) {
+      const advised = this.#readAdvice(message);
+      advice = advised.length > 0 ? this.#random.pick(advised) : {};
+      if (advice.cancel && message.includes("delete the group in")) {
         await this.#jobs.delete(to);
       }
       const isSteady = sites.every((one) => one.isSteadySince(startedAt));
@@ -125,14 +124,25 @@ export class Movers {
     if (entries.movedTo(this.#name)) this.#jobs.tenant.home = to;
   }
 
+  /** Returns the commands in a message, unless they call a running cluster lost. */
+  #readAdvice(message: string): Partial<Command>[] {
+    const gone = this.#world.sites.flatMap(({ lost }) => lost)
+      .map(({ name }) => name);
+    return [...message.matchAll(/`balsa groups move [^`]*/g)].map(([text]) => ({
+      cancel: text.includes("--cancel"),
+      force: text.includes("--force"),
+      lost: text.match(/(?<=--lost=)\S+/g) ?? [],
+    })).filter(({ lost }) => lost.every((name) => gone.includes(name)));
+  }
+
   async #run(command: Command): Promise<string | RaftError> {
-    const { cancel = false, force = false, from, to } = command;
+    const { cancel = false, force = false, from, lost = [], to } = command;
     const { deployment, moves } = this.#world;
     const { faults } = this.#jobs;
     const { signal } = faults;
     let callsLeft = command.maxCalls ?? Infinity;
     let move: Move | undefined;
-    let hasVerdict = false;
+    let isInDoubt = lost.length > 0;
     const send = async <T>(site: Site, call: Call<T>): Promise<T> => {
       signal.throwIfAborted();
       if (callsLeft-- <= 0) throw new RaftError("forbidden", "Ctrl-C");
@@ -157,12 +167,9 @@ export class Movers {
       } else if (step !== "admit" && step !== "describe") {
         move = present(moves.get(plan.id));
       }
-      if (force && (step === "finish" || step === "cancel")) {
-        // `--cancel --force` is meant for a URL at which nothing responds.
-        const entry = to.cluster.entries.all.get(this.#name);
-        if (hasVerdict && moveOf(entry)?.id === plan.id) {
-          violate("A cluster was its own destination");
-        }
+      const isEnd = step === "finish" || step === "cancel";
+      if (isEnd && from === to) violate("A cluster was its own destination");
+      if (isEnd && isInDoubt) {
         present(move).isForced = true;
         deployment.marks.hit(`moveForced:${step as "cancel" | "finish"}`);
       }
@@ -175,9 +182,12 @@ export class Movers {
         (_, server) =>
           present(site.viewOf(server).moves)[step](this.#name, input as never),
       );
-      hasVerdict ||= step === "decide";
+      // Force has no effect unless the destination's response leaves a doubt.
+      const { hasCopy, movedTo, verdict } = Object(output);
+      isInDoubt ||= force && step === "decide" &&
+        (verdict === "unknown" || hasCopy || movedTo !== undefined);
       // Only a recovery may undo a decision.
-      const isRefused = Object(output).verdict === "refused";
+      const isRefused = verdict === "refused";
       if (isRefused && site.epoch === 0 && moves.get(plan.id)?.arrived) {
         violate(`The move ${plan.id} has arrived, and is also refused`);
       }
@@ -188,8 +198,11 @@ export class Movers {
       id: this.#world.newKey("move"),
       source: stepsOf(from),
       destination: stepsOf(to),
+      findResponder: () => Promise.resolve(undefined),
+      urls: to.name,
       cancel,
       force,
+      lost,
       copy: (plan) => this.#copy(plan, command, send, signal),
       progress: () => {},
       sleep: (ms) => deployment.sleep(ms),
