@@ -14,7 +14,10 @@ import {
 import { HashPair } from "../../../../../src/codec/hash.ts";
 import { addChecksum } from "../../../../../src/machines/define/state/position.ts";
 import { CURSOR_KEY } from "../../../../../src/machines/define/state/cursor_key.ts";
-import { META } from "../../../../../src/machines/define/store/store.ts";
+import {
+  META,
+  type Store,
+} from "../../../../../src/machines/define/store/store.ts";
 import { put } from "../../../../../src/machines/define/store/writes.ts";
 import { encodeCbor } from "../../../../../src/codec/cbor.ts";
 import {
@@ -26,6 +29,7 @@ import {
   hooksOf,
   Leader,
   toStream,
+  untyped,
 } from "../../../../support/machines/define/support.ts";
 import { present } from "../../../../support/present.ts";
 
@@ -103,10 +107,12 @@ function startWith(entries: Entry[]): Leader {
   return leader;
 }
 
+const REMOVE_KEY = { type: "delete", table: META, key: CURSOR_KEY } as const;
+
 /** Returns a group whose leaders have not stored a cursor key. */
 function startKeyless(entries: Entry[]): Leader {
   const leader = startWith(entries);
-  leader.machine.store.write({ type: "delete", table: META, key: CURSOR_KEY });
+  leader.machine.store.write(REMOVE_KEY);
   leader.failOver();
   return leader;
 }
@@ -341,6 +347,33 @@ describe("The cursor of an index", () => {
     }
     await leader.restart(newMachine);
     assert.equal((leader.call("turn", FIRST) as AnyPage).next, next);
+  });
+
+  it("is the same on all members of such a group, also in a live query", async () => {
+    const stores: Store[] = [];
+    await using cluster = await startTestCluster(() => {
+      const machine = newMachine();
+      stores.push(untyped(() => machine).store);
+      return machine;
+    });
+    await cluster.member(1).commands.put(ENTRIES);
+    await cluster.advance(1_000);
+    for (const store of stores) store.write(REMOVE_KEY);
+    // The leader's fork may still hold the key.
+    const leader = await cluster.leader();
+    await cluster.crash(leader.id);
+    await cluster.leader();
+    const members = cluster.members.filter(({ id }) => id !== leader.id);
+    const pages = await Promise.all(members.flatMap(({ live, queries }) => [
+      queries.page(FIRST),
+      (async () => {
+        for await (const page of live.page(FIRST)) return page;
+      })(),
+    ]));
+    assert.equal(new Set(pages.map((page) => present(page?.next))).size, 1);
+    for (const { commands } of members) {
+      assertSecond(await commands.turn(resume(FIRST, pages[0]?.next)));
+    }
   });
 
   it("survives its row, and bounds that move", () => {
