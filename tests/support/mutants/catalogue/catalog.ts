@@ -15,6 +15,7 @@ const MEMBERS = "src/catalog/members.ts";
 const RUNNER = "src/rsm/machine_runner.ts";
 const DELETION_TESTS = ["tests/unit/catalog/deletion_test.ts"];
 const RESTORE_TESTS = ["tests/integration/catalog/group_restore_test.ts"];
+const FORMAT_1_TESTS = ["tests/integration/golden/format_1_test.ts"];
 const hazard = "H80";
 
 /** All mutants of this file. */
@@ -169,6 +170,39 @@ export const CATALOG_BUGS: readonly Mutant[] = [
       file: CALLS,
       find: `{ needsAll: true }`,
       replace: `{}`,
+    }],
+  },
+  {
+    id: "format-1-live-group-has-ended",
+    hazard,
+    what: "a host takes a listed group of format 1 for one that has ended",
+    tests: FORMAT_1_TESTS,
+    patches: [{
+      file: ENTRIES,
+      find: `if (kept === group) return undefined;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "format-1-deletion-is-forgotten",
+    hazard,
+    what: "a recovery brings back a group that format 1 has deleted",
+    tests: FORMAT_1_TESTS,
+    patches: [{
+      file: ENTRIES,
+      find: `return fateOfIssued(mark.value);`,
+      replace: `return undefined;`,
+    }],
+  },
+  {
+    id: "format-1-group-never-served",
+    hazard,
+    what: "a recovery drops an unlisted group of format 1, which has no name",
+    tests: FORMAT_1_TESTS,
+    patches: [{
+      file: "src/recovery/groups/group_names.ts",
+      find: `name === null ? this.#guessName(group) : name`,
+      replace: `name ?? undefined`,
     }],
   },
   {
