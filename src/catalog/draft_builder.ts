@@ -14,12 +14,12 @@ import { EMPTY_CONF, type GroupId, type Term } from "../core/types.ts";
 import type { LocalHost } from "../host/raft_host.ts";
 import { KvMachine } from "../machines/kv/machine.ts";
 import {
-  DEFAULT_SKIP,
-  liftFence,
-  restoreGroup,
-  SKIP_STEP,
-  TERM_SKIP,
-} from "../rsm/restore_group.ts";
+  countSkipped,
+  FIRST_RECOVERY_TERM,
+  LAST_RECOVERY_TERM,
+  recoveryTerm,
+} from "../rsm/recovery_term.ts";
+import { liftFence, restoreGroup } from "../rsm/restore_group.ts";
 import type { SessionSection } from "../rsm/session_snapshot.ts";
 import { formatBytes } from "../util/format_bytes.ts";
 import { noop } from "../util/tasks.ts";
@@ -31,8 +31,12 @@ import type { LocalGroups, LocalGroupsOptions } from "./local_groups.ts";
 import { hasVote } from "./members.ts";
 import type { CreateGroupOptions } from "./types.ts";
 
-/** Beyond this many skips, revisions would no longer be safe integers. */
-const MAX_SKIPS = 9_000;
+/** The terms that a draft leaves for elections of the group that it follows. */
+const SPARE_TERMS = 10;
+/** The numbers of one term are enough for this many entries. */
+const ENTRIES_PER_TERM = 10_000;
+/** The most revisions that any release has skipped for a term before a recovery's. */
+const MAX_SKIP_PER_TERM = 100_000_000;
 /**
  * Maximum index, term and membership version of a backup. No real group reaches
  * it, and an overflow would fail the whole host's storage.
@@ -254,8 +258,7 @@ export class DraftBuilder<C, R, Q, A, E, M> {
     }
     this.#checkTimers(section);
     this.#hasEffects = section.hasEffects;
-    const skips = this.#countSkips(manifest.term, section);
-    this.firstTerm = manifest.term + skips * TERM_SKIP;
+    this.firstTerm = this.#chooseFirstTerm(manifest, section);
     const target = {
       group,
       id,
@@ -267,9 +270,6 @@ export class DraftBuilder<C, R, Q, A, E, M> {
         clusterId: deriveClusterId([storageId, group, `${clock.random()}`]),
         restoredThrough: manifest.index + 1,
       },
-      // Only a defined machine can exceed `MAX_SKIPS`. It has no revisions, so
-      // it can be restored any number of times.
-      steps: Math.min(skips, MAX_SKIPS) * DEFAULT_SKIP / SKIP_STEP,
       firstTerm: this.firstTerm,
       dropsTimers: timers === "drop",
     };
@@ -300,24 +300,34 @@ export class DraftBuilder<C, R, Q, A, E, M> {
   }
 
   /**
-   * Returns how often to skip, so that the draft's terms and revisions are above
-   * those of every earlier group with its name. Each skip has advanced both, so
-   * the terms tell how many skips the backup has missed.
+   * Returns a term that puts the draft's terms and numbers above those of every
+   * earlier group with its name.
    */
-  #countSkips(backupTerm: Term, { hasEffects }: SessionSection): number {
-    const { action, name } = this.#request;
-    const { entries } = this.#groups;
-    const term = Math.max(
-      backupTerm,
-      entries.restoredTerm(name),
-      this.#statusOf(name)?.term ?? 0,
+  #chooseFirstTerm(
+    { index, term }: BackupReader["manifest"],
+    { hasEffects }: SessionSection,
+  ): Term {
+    const { action, move, name, replace } = this.#request;
+    const old = this.#statusOf(name);
+    const known = Math.max(
+      term,
+      this.#groups.entries.restoredTerm(name),
+      old?.term ?? 0,
     );
-    // A recovery of the whole cluster skips revisions in all groups alike.
-    const recoveries = Math.floor(entries.revision / DEFAULT_SKIP);
-    const skips = Math.round((term - backupTerm) / TERM_SKIP) + recoveries + 1;
-    if (hasEffects || backupTerm / TERM_SKIP + skips <= MAX_SKIPS) return skips;
+    const lostEntries = Math.max(0, (old?.lastIndex ?? 0) - index);
+    // An arriving group has lost nothing. A canceled move has, if it was forced
+    // after the destination had begun to serve.
+    const first = Math.max(
+      known + SPARE_TERMS + Math.floor(lostEntries / ENTRIES_PER_TERM),
+      move && !replace ? 0 : recoveryTerm(term, this.#host.clock.wallNow()),
+    );
+    const mayOverflow = !hasEffects && term < FIRST_RECOVERY_TERM &&
+      !Number.isSafeInteger(
+        term * MAX_SKIP_PER_TERM + countSkipped(term, first),
+      );
+    if (first <= LAST_RECOVERY_TERM && !mayOverflow) return first;
     throw new RangeError(
-      `${action}: it has been restored so often that its revisions would overflow. Restore an earlier backup under another name`,
+      `${action}: it has been restored so often that its terms or revisions would overflow. Restore an earlier backup under another name`,
     );
   }
 

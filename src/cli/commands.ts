@@ -93,7 +93,7 @@ const SKIP_REVISIONS: FlagSpec = {
   name: "skip-revisions",
   value: "N",
   help:
-    "how far to advance the revision counter, so that no revision is used twice (1000000000000)",
+    "revisions to skip in addition to those that every recovery skips; rarely needed",
 };
 const AS_GROUP: FlagSpec = {
   name: "as-group",

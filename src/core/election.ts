@@ -165,7 +165,13 @@ export function handleVoteRequest(
   // non-empty log is up to date (H80).
   const canCompareLogs = !raft.mayHaveLostLog || message.lastLogIndex === 0;
   const lastId = { term: message.lastLogTerm, index: message.lastLogIndex };
-  const grant = canVote && canCompareLogs && raft.log.isUpToDate(lastId);
+  // A restore takes its term from the clock, so a member that was restored late
+  // has the highest term, but none of the entries that a leader has appended.
+  const { restoredThrough = 0 } = raft.tracker.conf;
+  const isOnlyRestored = message.lastLogIndex <= restoredThrough &&
+    raft.log.lastIndex > restoredThrough;
+  const grant = canVote && canCompareLogs && !isOnlyRestored &&
+    raft.log.isUpToDate(lastId);
   if (grant && !pre) {
     assertInvariant(
       message.term === raft.term,

@@ -17,26 +17,12 @@ import {
   type Term,
 } from "../core/types.ts";
 import { encodeControlEntry, isSkipEntry } from "./control_entries.ts";
+import { countSkipped } from "./recovery_term.ts";
 import {
   readSessions,
   sessionFrames,
   type SessionSection,
 } from "./session_snapshot.ts";
-
-/**
- * Default number of revisions to skip, far more than can be lost: assigning
- * that many takes over 100 days at 100,000 per second. The state machine's
- * other counters advance equally, and all stay far below 2^53.
- */
-export const DEFAULT_SKIP = 1_000_000_000_000;
-/** Largest number of revisions to skip. */
-export const MAX_SKIP: number = 10 * DEFAULT_SKIP;
-
-/** `restore` rounds the number of skipped revisions up to a multiple of this. */
-export const SKIP_STEP = 1_000_000_000;
-
-/** The number of terms that a restore skips. */
-export const TERM_SKIP: number = MAX_SKIP / SKIP_STEP;
 
 /** Where and how a group is restored. */
 interface RestoreTarget {
@@ -44,31 +30,25 @@ interface RestoreTarget {
   readonly group: GroupId;
   readonly id: MemberId;
   readonly conf: ConfState;
-  /** Revisions to skip, in units of `SKIP_STEP`. */
-  readonly steps: number;
-  /** Defaults to `TERM_SKIP` above the backup's term. */
-  readonly firstTerm?: Term;
+  /** The term of the skip entry, above that of the backup. */
+  readonly firstTerm: Term;
   /** See `SkipEntry`. */
   readonly dropsTimers?: boolean;
 }
 
 export async function restoreGroup(
   reader: Pick<BackupReader, "chunks" | "manifest">,
-  { conf, dropsTimers, firstTerm, group, id, steps, storage }: RestoreTarget,
+  { conf, dropsTimers, firstTerm, group, id, storage }: RestoreTarget,
   progress?: (doneBytes: number) => void,
 ): Promise<void> {
   const { index, term } = reader.manifest;
-  // Derive the term from `skipRevisions`. Members restored with different
-  // values have different entries at this index, and Raft detects conflicts
-  // only by term.
+  // Members that are restored separately may skip different counts. Raft detects
+  // conflicts only by term, so the term must determine the count.
   const skip = skipEntry(
-    { index, term: term + steps },
-    steps * SKIP_STEP,
+    { index, term: firstTerm },
+    countSkipped(term, firstTerm),
     dropsTimers,
   );
-  // All members start at the highest term that a skip entry can have, so that
-  // no skip entry can overwrite a later entry.
-  firstTerm ??= term + TERM_SKIP;
   const chunks = reader.chunks();
   if (index === 0) {
     // A stale backup can contain a group that has applied nothing yet.
@@ -118,16 +98,16 @@ export async function createGroup(
 }
 
 /**
- * Creates the entry after `last`. It tells the state machine to skip `count`
+ * Creates the entry after `index`. It tells the state machine to skip `count`
  * revisions.
  */
 export function skipEntry(
-  last: Pick<Entry, "index" | "term">,
+  { index, term }: Pick<Entry, "index" | "term">,
   count: number,
   dropsTimers = false,
 ): Entry {
   const data = encodeControlEntry({ type: "skip", count, dropsTimers });
-  return { type: "command", term: last.term, index: last.index + 1, data };
+  return { type: "command", term, index: index + 1, data };
 }
 
 /**

@@ -8,12 +8,8 @@ import { MemoryStorage } from "../../storage/memory.ts";
 import { readBackup } from "../codec/backup_set.ts";
 import { deriveClusterId } from "../codec/hash.ts";
 import { EMPTY_CONF, type MemberAddress } from "../core/types.ts";
-import {
-  DEFAULT_SKIP,
-  liftFence,
-  restoreGroup,
-  SKIP_STEP,
-} from "../rsm/restore_group.ts";
+import { recoveryTerm } from "../rsm/recovery_term.ts";
+import { liftFence, restoreGroup } from "../rsm/restore_group.ts";
 import { copyBytes } from "../util/bytes.ts";
 import { isObject } from "../util/is_object.ts";
 
@@ -30,6 +26,7 @@ export async function restoreInMemory(
   backup: AsyncIterable<Uint8Array>,
   deployment: string,
   addresses: readonly MemberAddress[],
+  wallMs: number,
 ): Promise<MemoryStorage[]> {
   const chunks: Uint8Array[] = [];
   const { groups, manifest } = await readBackup(backup, async (reader) => {
@@ -56,11 +53,11 @@ export async function restoreInMemory(
       yield* chunks;
     },
   };
-  const steps = DEFAULT_SKIP / SKIP_STEP;
+  const firstTerm = recoveryTerm(manifest.term, wallMs);
   return await Promise.all(addresses.map(async ({ id }) => {
     const storage = new MemoryStorage();
     await storage.open({ deployment });
-    await restoreGroup(reader, { storage, group: 1, id, conf, steps });
+    await restoreGroup(reader, { storage, group: 1, id, conf, firstTerm });
     await storage.close();
     return storage.attach();
   }));

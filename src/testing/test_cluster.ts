@@ -255,7 +255,7 @@ class VirtualCluster<NewMachine extends () => unknown>
       { id: at + 1, address: addressOf(at + 1) }
     ));
     const storages = backup
-      ? await restoreInMemory(backup, DEPLOYMENT, members)
+      ? await restoreInMemory(backup, DEPLOYMENT, members, this.now)
       : members.map(() => new MemoryStorage());
     for (const [at, storage] of storages.entries()) {
       await this.#start(at + 1, newMachine, storage);

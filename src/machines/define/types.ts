@@ -162,8 +162,8 @@ export interface TaskDefinition<CommandName = string> {
 export interface CommandContext<Inputs = unknown, Event = never> {
   /**
    * Identifies this call. Ids are unique within the group and increase with
-   * every command, with gaps. After an operator has restored a backup, the ids
-   * of the lost commands are used again.
+   * every command, with gaps. They keep increasing after a backup is restored,
+   * and can then have 16 digits.
    */
   readonly id: number;
   /** Term of the leader that runs the command. */

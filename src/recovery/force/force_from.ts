@@ -21,6 +21,7 @@ import {
   storageSource,
 } from "./force_new_cluster.ts";
 import { describeForce } from "./force_summary.ts";
+import { inOwnSecond, type RecoveryClock } from "../groups/recovery_clock.ts";
 import { openSource } from "../groups/source.ts";
 import { withOthers } from "./survivors.ts";
 
@@ -58,8 +59,16 @@ const OPTIONS = z.strictObject(
  * @throws {TypeError | RangeError} If an option is wrong.
  * @throws {RaftError} If a storage fails.
  */
-export async function forceNewClusterFrom(
+export function forceNewClusterFrom(
   options: ForceFromOptions,
+): Promise<string[]> {
+  return forceWithClock(options, inOwnSecond);
+}
+
+/** See {@linkcode forceNewClusterFrom}. */
+export async function forceWithClock(
+  options: ForceFromOptions,
+  clock: RecoveryClock,
 ): Promise<string[]> {
   const { from, storage, ...planned } = parseOptions(
     "Cannot force a new cluster",
@@ -82,7 +91,12 @@ export async function forceNewClusterFrom(
       const guarded = { ...planned, storageId: from.storageId };
       return await withOthers(old, planned.others, async (others) => {
         const plan = await planFor(old, others, guarded, storageId);
-        const copy = createGroupWriter([old, ...others], plan);
+        const copy = createGroupWriter(
+          [old, ...others],
+          plan,
+          undefined,
+          clock,
+        );
         const writeGroups: WriteGroups = async () => {
           await copy(target);
           // The old storage must be retired before the new one becomes usable.

@@ -38,7 +38,12 @@ import type {
   MemberId,
   Term,
 } from "../../core/types.ts";
-import { DEFAULT_SKIP, MAX_SKIP, skipEntry } from "../../rsm/restore_group.ts";
+import {
+  countSkipped,
+  MAX_SKIP,
+  recoveryTerm,
+} from "../../rsm/recovery_term.ts";
+import { skipEntry } from "../../rsm/restore_group.ts";
 import { describeGroups, type NamedGroup } from "../../util/describe_groups.ts";
 import {
   appendHostRecord,
@@ -54,10 +59,12 @@ import {
   readRecovery,
   readSuccessors,
   recoverOnce,
+  type RecoveryTarget,
   type WriteGroups,
 } from "../groups/write_storage.ts";
 import { FrozenFileSystem } from "../files/frozen_file_system.ts";
-import { GroupNames, termAfterSkip } from "../groups/group_names.ts";
+import { GroupNames } from "../groups/group_names.ts";
+import { inOwnSecond, type RecoveryClock } from "../groups/recovery_clock.ts";
 import {
   replaceDirectory,
   type Replacement,
@@ -106,12 +113,11 @@ export interface ForceFromOptions {
    */
   readonly others?: readonly string[] | undefined;
   /**
-   * Number of revisions that each state machine skips, from 1 to 10^13, so that
-   * it never reuses the revision of a lost write, which clients may still hold
-   * as an ETag. Its other counters, such as lease ids, advance by the same
-   * amount.
+   * Number of revisions to skip in addition to the usual ones, from 1 to 10^13.
+   * The state machine's other counters, such as lease ids, advance equally.
+   * `docs/runbooks/restore.md` lists the rare cases that need it.
    *
-   * @default {10^12}
+   * @default {none}
    */
   readonly skipRevisions?: number | undefined;
 }
@@ -203,10 +209,7 @@ export interface ForcePlan {
   readonly groups: readonly ForcedGroupPlan[];
   /** New id of the only group. `null` if all groups keep their ids. */
   readonly asGroup: GroupId | null;
-  /**
-   * Number of revisions that each state machine skips, so that no new value
-   * gets the revision of a lost write.
-   */
+  /** The option `skipRevisions`, or 0. */
   readonly skipRevisions: number;
   /**
    * Groups that the new cluster does not get, because no survivor has any of
@@ -294,8 +297,12 @@ export function createGroupWriter(
   logs: readonly Source[],
   plan: ForcePlan,
   progress?: ProgressListener,
+  clock: RecoveryClock = inOwnSecond,
 ): WriteGroups {
-  return async ({ opened: { storageId }, storage }) => {
+  const write = async (
+    { opened: { storageId }, storage }: RecoveryTarget,
+    wallMs: number,
+  ): Promise<void> => {
     const sources = plan.groups.flatMap((forced) => {
       const log = logs.find(({ directory }) => directory === forced.from);
       const stored = log?.opened.groups.find(({ group }) =>
@@ -313,21 +320,20 @@ export function createGroupWriter(
       const more = takeoverEntries({ ...forced, banned, storageId }, stored);
       const end = () => more.at(-1) as Entry;
       if (names.isCatalog(group)) more.push(...names.rescueAfter(end()));
-      more.push(skipEntry(end(), names.countSkip(group, plan.skipRevisions)));
+      const term = recoveryTerm(end().term, wallMs, plan.skipRevisions);
+      const count = names.countSkip(group, countSkipped(forced.lastTerm, term));
+      more.push(skipEntry({ index: end().index, term }, count));
       await copyGroup(source, {
         storage,
         group: plan.asGroup ?? group,
         id: forced.id,
-        hardState: {
-          term: termAfterSkip(group, end().term),
-          vote: null,
-          commit: end().index,
-        },
+        hardState: { term, vote: null, commit: end().index },
         more,
       }, progress);
     }
     for (const log of logs) await copyHostRecords(log, plan, storage);
   };
+  return (target) => clock((wallMs) => write(target, wallMs));
 }
 
 /**
@@ -422,7 +428,7 @@ export async function planFor(
     successors: successors.flat().map(({ successor }) => successor),
     groups,
     asGroup: only?.asGroup ?? null,
-    skipRevisions: options.skipRevisions ?? DEFAULT_SKIP,
+    skipRevisions: options.skipRevisions ?? 0,
     leftOut,
     unclaimed: only ? [] : names.unclaimed(),
   };

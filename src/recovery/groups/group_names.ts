@@ -20,11 +20,11 @@ import { readFirstGroup } from "../../codec/backup_set.ts";
 import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
 import { SnapshotFrameReader } from "../../codec/snapshot_frames.ts";
 import { isRaftError, messageOf } from "../../contracts/errors.ts";
-import type { Entry, GroupId, Term } from "../../core/types.ts";
+import type { Entry, GroupId } from "../../core/types.ts";
 import { KvMachine } from "../../machines/kv/machine.ts";
 import { CommandCodec, decodeEntry } from "../../rsm/command_codec.ts";
 import { MachineRunner } from "../../rsm/machine_runner.ts";
-import { SKIP_STEP, TERM_SKIP } from "../../rsm/restore_group.ts";
+import { MIN_SKIP } from "../../rsm/recovery_term.ts";
 import {
   readSessions,
   type SessionSection,
@@ -46,14 +46,6 @@ const MAX_PROBED_BYTES = 16 * 1024 * 1024;
 /** Returns true if a group number is in the range that a catalog issues. */
 export function isIssued(group: GroupId): boolean {
   return group > ISSUED_ABOVE && group !== TOMBSTONE_GROUP;
-}
-
-/**
- * Returns the term of a group after a recovery has skipped its revisions. A restore
- * counts the skips of a named group by its term, because the catalog may lose its own.
- */
-export function termAfterSkip(group: GroupId, term: Term): Term {
-  return isIssued(group) ? term + TERM_SKIP : term;
 }
 
 /** Returns true for a catalog's own group and for its named groups. */
@@ -186,7 +178,7 @@ export class GroupNames {
       0,
     );
     const lost = Math.max(0, last - ISSUED_ABOVE - this.#entries.revision);
-    return lost + Math.max(wanted, SKIP_STEP);
+    return Math.max(wanted, lost + MIN_SKIP);
   }
 
   /** Returns the number of a group, and its name if it has one. */

@@ -22,7 +22,8 @@ import type {
   LogIndex,
   MemberId,
 } from "../../core/types.ts";
-import { DEFAULT_SKIP, skipEntry } from "../../rsm/restore_group.ts";
+import { countSkipped, recoveryTerm } from "../../rsm/recovery_term.ts";
+import { skipEntry } from "../../rsm/restore_group.ts";
 import { type GroupTrace, withConf } from "../inspect/check_segment.ts";
 import {
   appendHostRecord,
@@ -32,7 +33,7 @@ import {
 } from "../groups/copy_group.ts";
 import { findLockHolder } from "../files/data_directory.ts";
 import { recordRelease } from "../groups/write_storage.ts";
-import { GroupNames, termAfterSkip } from "../groups/group_names.ts";
+import { GroupNames } from "../groups/group_names.ts";
 import {
   replaceDirectory,
   type Replacement,
@@ -264,7 +265,8 @@ async function copyAll(
   progress: ProgressListener | undefined,
 ): Promise<void> {
   for (const { newest, saved, source } of kept) {
-    const { group, lastIndex, id: memberId } = source.stored;
+    const { group, lastIndex, id: memberId, prevTerm, termRuns } =
+      source.stored;
     if (catalog.hasNeverServed(group)) continue;
     // A group that never held an election is in term 0, but entries need a term
     // of at least 1.
@@ -275,12 +277,17 @@ async function copyAll(
       newest.conf.voters.includes(memberId);
     const last = { index: lastIndex, term };
     const rescued = catalog.isCatalog(group) ? catalog.rescueAfter(last) : [];
-    const count = catalog.countSkip(group, DEFAULT_SKIP);
-    const skip = skipEntry(rescued.at(-1) ?? last, count);
+    const firstTerm = recoveryTerm(term, Date.now());
+    // The dropped entries may include the skip of an earlier recovery.
+    const skipped = countSkipped(termRuns.at(-1)?.term ?? prevTerm, firstTerm);
+    const skip = skipEntry(
+      { index: lastIndex + rescued.length, term: firstTerm },
+      catalog.countSkip(group, skipped),
+    );
     const more = isOnlyMember ? [...rescued, skip] : [];
     const hardState = {
       ...source.stored.hardState,
-      term: isOnlyMember ? termAfterSkip(group, term) : term,
+      term: isOnlyMember ? firstTerm : term,
     };
     const target = { storage, id: memberId, hardState, more };
     await copyGroup(source, target, progress);

@@ -41,15 +41,11 @@ import type {
 } from "../../core/types.ts";
 import { EMPTY_CONF } from "../../core/types.ts";
 import { STORAGE } from "../../codec/storage_option.ts";
-import {
-  DEFAULT_SKIP,
-  liftFence,
-  MAX_SKIP,
-  restoreGroup,
-  SKIP_STEP,
-} from "../../rsm/restore_group.ts";
+import { MAX_SKIP, recoveryTerm } from "../../rsm/recovery_term.ts";
+import { liftFence, restoreGroup } from "../../rsm/restore_group.ts";
 import { readSessions } from "../../rsm/session_snapshot.ts";
 import { type ProgressListener, usedMemberIds } from "../groups/copy_group.ts";
+import { inOwnSecond, type RecoveryClock } from "../groups/recovery_clock.ts";
 import { refuseUnfinished } from "../files/data_directory.ts";
 import {
   recoverOnce,
@@ -103,17 +99,11 @@ export interface RestoreOptions {
    */
   readonly sameDeployment?: boolean | undefined;
   /**
-   * Number of revisions that the state machine skips, from 1 to 10^13, so that
-   * it never reuses the revision of a lost write, which clients may still hold
-   * as an ETag. Its other counters, such as lease ids, advance by the same
-   * amount.
+   * Number of revisions to skip in addition to the usual ones, from 1 to 10^13.
+   * The state machine's other counters, such as lease ids, advance equally.
+   * `docs/runbooks/restore.md` lists the rare cases that need it.
    *
-   * It is rounded up to a multiple of 10^9 and added to the backup's revision.
-   * Allow 10^12 for every restore, forced cluster and repair since the backup,
-   * including this one. Use the same value on all members; if they differ, the
-   * first leader's wins.
-   *
-   * @default {10^12}
+   * @default {none}
    */
   readonly skipRevisions?: number | undefined;
   /** Receives the number of restored bytes. */
@@ -140,7 +130,7 @@ const OPTIONS = z.strictObject(
       ),
     })),
     sameDeployment: z.optional(z.boolean()),
-    skipRevisions: z._default(wholeNumber(1, MAX_SKIP), DEFAULT_SKIP),
+    skipRevisions: z.optional(wholeNumber(1, MAX_SKIP)),
     progress: z.optional(callback<ProgressListener>()),
   } satisfies OptionShape<RestoreOptions>,
 );
@@ -245,6 +235,7 @@ export async function restore(
 export async function prepareRestore(
   options: RestoreOptions,
   open: (file: string) => AsyncIterable<Uint8Array> = readFile,
+  clock: RecoveryClock = inOwnSecond,
 ): Promise<{ checked: CheckedBackup; conf: ConfState; recovery: Recovery }> {
   const { file, id, others, progress, skipRevisions } = parseOptions(
     "Cannot restore",
@@ -279,8 +270,7 @@ export async function prepareRestore(
   }
   // Check the options for all groups before anything is written.
   for (const one of groups) confFor(one, digest, options);
-  const steps = Math.ceil(skipRevisions / SKIP_STEP);
-  const writeGroups: WriteGroups = async ({ storage }) => {
+  const write = async (storage: Storage, wallMs: number): Promise<void> => {
     let done = 0;
     const pending = new Set(chosen.keys());
     for (const { digest, file } of backups) {
@@ -291,7 +281,12 @@ export async function prepareRestore(
         }
         const conf = confFor(reader.manifest, digest, options);
         const { group = reader.manifest.group } = options;
-        const target = { storage, group, id, conf, steps };
+        const firstTerm = recoveryTerm(
+          reader.manifest.term,
+          wallMs,
+          skipRevisions,
+        );
+        const target = { storage, group, id, conf, firstTerm };
         // A group that was fenced for a move to another cluster stays fenced,
         // unless it is restored under another group number.
         const source = group === reader.manifest.group
@@ -306,6 +301,8 @@ export async function prepareRestore(
       );
     }
   };
+  const writeGroups: WriteGroups = ({ storage }) =>
+    clock((wallMs) => write(storage, wallMs));
   const digests = backups.map(({ digest }) => digest).join(" and ");
   const recovery = { source: `backup ${digests}`, writeGroups };
   return { checked, conf: confFor(manifest, digest, options), recovery };

@@ -393,7 +393,7 @@ describe("catalog.create() with a backup", () => {
         const backup = stream(present(backups[at]));
         group = await catalog.create("a", { backup, replace });
         const after = await measure();
-        assert(after.revision > before.revision + 1e11, `round ${round}`);
+        assert(after.revision > before.revision + 1e6, `round ${round}`);
         assert(
           after.term > before.term && after.historyId !== before.historyId,
         );

@@ -24,6 +24,7 @@ import {
   type Site,
   withSite,
 } from "../../support/recovery/support.ts";
+import { until } from "../../support/waiting.ts";
 
 const OLD = "orders";
 const NEW = "orders-2";
@@ -217,6 +218,14 @@ describe("force-new-cluster", () => {
       const alone = await startAlone(site, survivor);
       await fill(alone.group, "new", 3);
       const { term } = alone.group.status();
+      for (const name of ["1", "2"]) {
+        const storage = new WalStorage({ directory: site.path(name) });
+        const { groups: [stored] } = await storage.open({ deployment: OLD });
+        assert(stored?.group === 1);
+        const hardState = { ...stored.hardState, term: term + 1, vote: null };
+        await storage.write([{ group: 1, hardState, entries: [] }]);
+        await storage.close();
+      }
       // The two old members are a quorum of their cluster. They know the
       // survivor's address.
       const old = [
@@ -226,27 +235,17 @@ describe("force-new-cluster", () => {
       for (const { group } of old) {
         assertEquals((await contents(group)).size, 10);
       }
-      // Transfer leadership until the old cluster's term exceeds the new one's.
-      while (old.every(({ group }) => group.status().term <= term)) {
-        // A linearizable read waits for a leader.
-        await contents(old[0].group);
-        const leader = old.find(({ group }) =>
-          group.status().role === "leader"
-        );
-        await leader?.group.transferLeadership().catch((error) => {
-          // The transfer can fail on a slow machine; the loop retries.
-          if (!isRaftError(error)) throw error;
-        });
-      }
+      await until(() =>
+        alone.events.some(({ type }) => type === "refused") &&
+        old.flatMap(({ events }) => events).some((event) =>
+          event.type === "peer" && event.address === survivor &&
+          event.state.type === "handshakeRefused"
+        )
+      );
       const refusal = alone.events.find(({ type }) => type === "refused");
       assert(refusal?.type === "refused");
       assertEquals(refusal.code, "wrongDeployment");
       assertMatch(refusal.reason, /belongs to "orders"/);
-      const told = old.flatMap(({ events }) => events).find((event) =>
-        event.type === "peer" && event.address === survivor &&
-        event.state.type === "handshakeRefused"
-      );
-      assert(told !== undefined, "no old member received a rejection");
       // The old members must not have affected the new cluster.
       await fill(alone.group, "late", 1);
       assertEquals(alone.group.status().term, term);

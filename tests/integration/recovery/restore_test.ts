@@ -93,8 +93,7 @@ describe("restore", () => {
       // New revisions must differ from all revisions that members returned
       // after the backup.
       const next = await session.propose(command, { sequence: 2 });
-      const revision = 11 + 10 ** 12 + 1;
-      assertEquals(next.result, { type: "put", revision });
+      assert(next.result.type === "put" && next.result.revision > 10 ** 12);
     }));
 
   it("notices any change to the file after it was verified", () =>

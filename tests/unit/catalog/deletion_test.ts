@@ -5,7 +5,8 @@ import { RaftError } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { deletion, Entries } from "../../../src/catalog/entries.ts";
 import { LocalGroup } from "../../../src/host/local_group.ts";
-import { SKIP_STEP, skipEntry } from "../../../src/rsm/restore_group.ts";
+import { MIN_SKIP } from "../../../src/rsm/recovery_term.ts";
+import { skipEntry } from "../../../src/rsm/restore_group.ts";
 import { present } from "../../support/present.ts";
 import { until } from "../../support/waiting.ts";
 import {
@@ -127,7 +128,7 @@ describe("a deletion", () => {
       const { hardState: { term }, lastIndex: index } = present(
         groups.find(({ group }) => group === 1),
       );
-      const skip = skipEntry({ index, term }, SKIP_STEP);
+      const skip = skipEntry({ index, term }, MIN_SKIP);
       await storage.write([{ group: 1, entries: [skip] }]);
       await storage.close();
 

@@ -14,7 +14,7 @@ import {
 import { type Doc, type Entry, type RangeQuery, select } from "./ranges.ts";
 import { Readers } from "./readers.ts";
 import { Releases } from "./releases.ts";
-import { Service, TENANTS } from "./service.ts";
+import { MINUTE_MS, Service, TENANTS } from "./service.ts";
 
 interface KeyedCall {
   readonly key: string;
@@ -29,6 +29,8 @@ export class Office extends Service {
   readonly jobs: Jobs = new Jobs(this);
   readonly readers: Readers = new Readers(this);
   releases!: Releases;
+  /** The highest `ctx.id` of any history, which no restore takes back. */
+  #lastId = 0;
   model = {
     docs: [] as Entry[],
     /** All that were ever sent, including the deleted ones. */
@@ -186,7 +188,13 @@ export class Office extends Service {
     const isOld = !first || site.now - first.at >= KEY_RETENTION_MS;
     site.journal.check("a key lasts for its retention", isOld, first);
     lastCalls.set(tenant, { key, result, at: site.now, uptime });
-    for (const [name, count] of Object.entries(result)) {
+    const { id, ...counts } = result;
+    site.journal.check("ctx.id increases", id > this.#lastId, [
+      id,
+      this.#lastId,
+    ]);
+    this.#lastId = id;
+    for (const [name, count] of Object.entries(counts)) {
       const counter = name === "tally" ? tenant : name;
       const expected = (counters.get(counter) ?? 0) + 1;
       site.journal.equal(`${name} counts each call once`, count, expected);
@@ -233,6 +241,8 @@ export class Office extends Service {
   }
 
   override async restore(): Promise<void> {
+    // A recovery relies on the clock, which stands still during elections here.
+    await this.advance(20 * MINUTE_MS);
     const { cluster } = this.site;
     this.readers.closeViews();
     await super.restore();

@@ -276,7 +276,12 @@ function define(release: Release) {
       ...docCommands(has),
       ...jobCommands(has, release),
       count: {
-        run: (state: State, _: unknown, { caller = "" }: Caller) => ({
+        run: (
+          state: State,
+          _: unknown,
+          { caller = "", id }: Caller & { id: number },
+        ) => ({
+          id,
           tally: increment(Reflect.get(state, `tallies${version}`), caller),
           ...only(has("table"), {
             visits: has("table") ? increment(state.visits, "") : 0,

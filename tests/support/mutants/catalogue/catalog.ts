@@ -505,8 +505,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "two restores of one backup repeat terms and revisions",
     patches: [{
       file: BUILDER,
-      find: `Math.round((term - backupTerm) / TERM_SKIP)`,
-      replace: `0`,
+      find: `known + SPARE_TERMS`,
+      replace: `term + SPARE_TERMS`,
     }],
   },
   {

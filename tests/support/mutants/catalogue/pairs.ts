@@ -231,9 +231,9 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     what: "a restore repeats revisions after the catalog has lost a recovery",
     tests: ["tests/integration/cli/named_groups_test.ts"],
     patches: [{
-      file: "src/recovery/groups/group_names.ts",
-      find: `isIssued(group) ? term + TERM_SKIP : term`,
-      replace: `term`,
+      file: "src/recovery/force/force_new_cluster.ts",
+      find: `countSkipped(forced.lastTerm, term)`,
+      replace: `2 * countSkipped(forced.lastTerm, term)`,
     }],
   },
   {

@@ -25,8 +25,41 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/recovery/restore_test.ts"],
     patches: [{
       file: "src/rsm/restore_group.ts",
-      find: `{ index, term: term + steps }`,
+      find: `{ index, term: firstTerm }`,
       replace: `{ index, term: term + 1 }`,
+    }],
+  },
+  {
+    id: "recovery-ignores-the-clock",
+    hazard: "–",
+    what: "two restores of one backup hand out the same numbers",
+    tests: ["tests/unit/rsm/recovery_term_test.ts"],
+    patches: [{
+      file: "src/rsm/recovery_term.ts",
+      find: `isUsable ? now :`,
+      replace: `isUsable ? last + FALLBACK_TERMS :`,
+    }],
+  },
+  {
+    id: "recovery-repeats-ids",
+    hazard: "–",
+    what: "a recovered group hands out the ctx.id of a lost command",
+    tests: ["tests/integration/recovery/unique_numbers_test.ts"],
+    patches: [{
+      file: "src/machines/define/leader/fork.ts",
+      find: `this.#state.idOffset + `,
+      replace: ``,
+    }],
+  },
+  {
+    id: "late-restore-wins-an-election",
+    hazard: "H80",
+    what: "a member that is restored again overwrites the log of its group",
+    tests: ["tests/unit/core/election_restored_test.ts"],
+    patches: [{
+      file: "src/core/election.ts",
+      find: ` && !isOnlyRestored`,
+      replace: ``,
     }],
   },
   {
@@ -194,7 +227,7 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/recovery/repair_test.ts"],
     patches: [{
       file: "src/recovery/repair/repair.ts",
-      find: `catalog.countSkip(group, DEFAULT_SKIP)`,
+      find: `catalog.countSkip(group, skipped)`,
       replace: `1`,
     }],
   },

@@ -38,6 +38,8 @@ export class Copy {
   isUpgraded = false;
   /** True if it has survived a recovery. */
   isRecovered = false;
+  /** True if it has begun with a backup, and not with a move's arrival. */
+  isRestored = false;
   /** The copy that it has replaced, whose tokens its own must exceed. */
   replaced: Copy | undefined;
   readonly tokens: Record<"revision" | "term", number>[] = [];
@@ -135,6 +137,9 @@ export class Copies {
   /** The latest move of each group that the list has shown. */
   #leaving = new Map<GroupId, Move>();
   #movedAway = new Set<string>();
+  /** The cluster that first issued each revision or `ctx.id` of each tenant. */
+  readonly #issued = new Map<string, number>();
+  #recoveries = 0;
   #all = new Map<GroupId, Copy>();
 
   constructor(
@@ -161,11 +166,25 @@ export class Copies {
     return this.#permits.get(name) ?? 0;
   }
 
+  /** Called with the revision or the `ctx.id` of a new write. */
+  issue(copy: Copy, number: number): void {
+    const key = `${number} of "${copy.name}"`;
+    const first = this.#issued.get(key);
+    this.#issued.set(key, first ?? this.#recoveries);
+    // The hosts' clocks skip the time that a cluster's recovery takes, so only its
+    // own catalog separates a tenant's restore from the earlier ones.
+    const isRepeated = copy.isRecovered
+      ? first !== undefined
+      : copy.isRestored && first === this.#recoveries;
+    if (isRepeated) fail("catalog", `${copy.label} repeats the number ${key}`);
+  }
+
   /** Begins a new history with the writes that have survived, by group. */
   recover(
     survived: ReadonlyMap<GroupId, Iterable<string>>,
     known: ReadonlyMap<GroupId, Copy>,
   ): void {
+    this.#recoveries++;
     this.#all = new Map();
     this.#leaving = new Map();
     this.#movedAway = new Set();
@@ -220,6 +239,9 @@ export class Copies {
       this.#checkStart(copy, last, list);
       if (entry.isRestored) {
         addCount(this.promotions, name, 1);
+        copy.isRestored = ![...this.#moves.values()].some(({ plan }) =>
+          list.arrivalOf(plan) === entry.group
+        );
         if (last && list.fateOf(last.group) === "replaced") {
           copy.replaced = last;
         }

@@ -50,6 +50,7 @@ function defineShop(version: Release["version"]) {
         run({ writes }, key, ctx) {
           writes.set(key, { count: (writes.get(key)?.count ?? 0) + 1 });
           ctx.emit(key);
+          return ctx.id;
         },
       },
       store: {

@@ -16,12 +16,13 @@ import {
   type StoredGroup,
 } from "../../../../../src/contracts/storage.ts";
 import type { GroupId } from "../../../../../src/core/types.ts";
-import { forceNewClusterFrom } from "../../../../../src/recovery/force/force_from.ts";
+import { forceWithClock } from "../../../../../src/recovery/force/force_from.ts";
 import {
   createGroupWriter,
   planFor,
 } from "../../../../../src/recovery/force/force_new_cluster.ts";
 import { isIssued } from "../../../../../src/recovery/groups/group_names.ts";
+import type { RecoveryClock } from "../../../../../src/recovery/groups/recovery_clock.ts";
 import {
   openSource,
   type Source,
@@ -34,7 +35,7 @@ import {
 import { prepareRestore } from "../../../../../src/recovery/restore/restore.ts";
 import { ToolError } from "../../../../../src/recovery/tool_error.ts";
 import { MachineRunner } from "../../../../../src/rsm/machine_runner.ts";
-import { DEFAULT_SKIP } from "../../../../../src/rsm/restore_group.ts";
+import { MIN_SKIP } from "../../../../../src/rsm/recovery_term.ts";
 import type { SimRandom } from "../../../../../src/simulator/base/prng.ts";
 import { NUMBER_PREFIX } from "../../../../../src/util/group_selector.ts";
 import { present } from "../../../present.ts";
@@ -83,18 +84,18 @@ export class Recovery {
       address,
     }));
     const { name: deployment } = next;
-    const skipRevisions = (this.#site.epoch + 1) * DEFAULT_SKIP;
     for (const [at, server] of next.servers.entries()) {
       const options = {
         file: "cluster.backup",
         deployment,
         id: firstId + at,
         members,
-        skipRevisions,
       };
       const { recovery } = await prepareRestore(
         options,
         () => toStream(chunks),
+        // The operator restores the servers one after another, in any order.
+        this.#clock(this.#random.between(0, 60_000)),
       );
       await retryTool(
         [server],
@@ -147,7 +148,7 @@ export class Recovery {
         for (const source of sources) {
           await this.#readSurvived(source, survived);
         }
-        await forceFrom(sources, present(storage), plan);
+        await forceFrom(sources, present(storage), plan, this.#clock());
       });
     } catch (error) {
       if (!(error instanceof ToolError)) throw error;
@@ -160,6 +161,12 @@ export class Recovery {
     }
     await this.#resume(next, survived, site.copies.all);
     return true;
+  }
+
+  /** Recoveries of a cluster are an hour apart, which the run does not wait for. */
+  #clock(delayMs = 0): RecoveryClock {
+    const { now } = this.#world.deployment.time;
+    return (write) => write(now + 3_600_000 * this.#attempts + delayMs);
   }
 
   #loseCluster(size: number): Cluster {
@@ -257,7 +264,7 @@ export class Recovery {
     const { all, revision } = cluster.entries;
     const lost = [...all.values()].filter((entry) => {
       const group = groupOf(entry) ?? Infinity;
-      const isOld = revision - (group - ISSUED_ABOVE) >= DEFAULT_SKIP;
+      const isOld = revision - (group - ISSUED_ABOVE) >= MIN_SKIP;
       return isOld && !cluster.initialGroups.includes(group);
     }).map(({ name }) => name);
     site.missing = new Set(lost);
@@ -328,6 +335,7 @@ async function forceFrom(
   [first, ...others]: readonly Source[],
   storage: Storage,
   plan: { deployment: string; id: number; address: string },
+  clock: RecoveryClock,
 ): Promise<void> {
   const { opened, owner, storage: old } = present(first);
   if (others.length === 0) {
@@ -335,11 +343,16 @@ async function forceFrom(
       ...owner,
       storage: { ...old, open: () => Promise.resolve(opened) },
     };
-    return void await forceNewClusterFrom({ ...plan, from, storage });
+    return void await forceWithClock({ ...plan, from, storage }, clock);
   }
   await withTarget(storage, plan.deployment, async (target) => {
     const planned = await planFor(present(first), others, plan);
-    const writeGroups = createGroupWriter([present(first), ...others], planned);
+    const writeGroups = createGroupWriter(
+      [present(first), ...others],
+      planned,
+      undefined,
+      clock,
+    );
     await recoverOnce(target, { source: "survivors", writeGroups });
   });
 }

@@ -221,16 +221,18 @@ export class Tenant {
         `${copy.label} accepts writes after its move, deletion or replacement`,
       );
     }
+    if (revision) site.copies.issue(copy, revision);
     // A catalog cannot know how far the recoveries of another cluster have skipped.
     const isOrdered = this.#world.sites.every((one) =>
       one === site || one.epoch === 0
     );
-    if (revision && isOrdered) {
+    if (revision && isOrdered && !isShop(this.name)) {
       copy.addToken({ revision, term: member.status().term });
     }
     return key;
   }
 
+  /** Returns the revision or the `ctx.id` of the write, if it knows one. */
   async #send(site: Site, member: AnyGroup, key: string) {
     if (!isShop(this.name)) {
       const put = { type: "put", key, value: new Uint8Array() } as const;
@@ -245,7 +247,7 @@ export class Tenant {
       return "full" as const;
     }
     const { commands } = member as Shop;
-    if (!this.#world.has("useKey")) return void await commands.write(key, WAIT);
+    if (!this.#world.has("useKey")) return await commands.write(key, WAIT);
     const options = { ...WAIT, idempotencyKey: key };
     await this.#useKey(
       site,
