@@ -311,13 +311,15 @@ async function readName(
 ): Promise<string | null | undefined> {
   const snapshot = await readSessionSection({ storage, stored });
   if (snapshot?.groupName !== undefined) return snapshot.groupName;
+  let hasState = snapshot !== undefined;
   for await (const entry of streamEntries(storage, stored)) {
     if (entry.type !== "command") continue;
     const { control } = decodeEntry(entry.data);
-    if (control === undefined) return null;
-    if (control.type === "name") return control.name;
+    if (control?.type === "name") return control.name;
+    // A machine's due command can precede the name.
+    hasState ||= control === undefined;
   }
-  return snapshot && null;
+  return hasState ? null : undefined;
 }
 
 /** Returns the library's own part of a group's snapshot, if it has a snapshot. */
