@@ -254,15 +254,7 @@ export async function prepareRestore(
       `Cannot restore "${file}": the backup is empty. Create a new cluster without it`,
     );
   }
-  const lost = findLostHistory(
-    basename(file),
-    () => fs.readdirSync(dirname(file)),
-  );
-  if (lost !== undefined) {
-    throw new ToolError(
-      `Cannot restore "${file}": its cluster may have started empty after losing its data, because "${lost}" is from an earlier and longer history of the same deployment. Restore that backup, or rename this one if you do want it`,
-    );
-  }
+  refuseLostHistory(file);
   if (options.group !== undefined && groups.length > 1) {
     throw new RangeError(
       `Cannot restore "${file}" as group ${options.group}: it contains ${groups.length} groups, expected one`,
@@ -306,6 +298,19 @@ export async function prepareRestore(
   const digests = backups.map(({ digest }) => digest).join(" and ");
   const recovery = { source: `backup ${digests}`, writeGroups };
   return { checked, conf: confFor(manifest, digest, options), recovery };
+}
+
+/** @throws {ToolError} If a scheduled backup may be of a cluster that has lost its data. */
+function refuseLostHistory(file: string): void {
+  const lost = findLostHistory(
+    basename(file),
+    () => fs.readdirSync(dirname(file)),
+  );
+  if (lost !== undefined) {
+    throw new ToolError(
+      `Cannot restore "${file}": its cluster may have started empty after losing its data, because "${lost}" is from an earlier and longer history of the same deployment. Restore that backup, or rename this one if you do want it`,
+    );
+  }
 }
 
 /** Takes each group from the first backup that has it. */

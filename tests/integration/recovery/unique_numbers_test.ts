@@ -119,7 +119,8 @@ for (const [name, kind] of Object.entries(KINDS)) {
   const start = async (
     site: Site,
     attempt: string,
-    { backup, ids = [1] }: { backup?: Uint8Array; ids?: number[] } = {},
+    { backup, ids = [1] }: { backup?: Uint8Array | undefined; ids?: number[] } =
+      {},
   ): Promise<Running[]> => {
     const deployment = backup ? "restored" : "first";
     const members = ids.map((id) => ({ id, address: addressOf(id) }));
@@ -226,7 +227,7 @@ for (const [name, kind] of Object.entries(KINDS)) {
         const { conf: { clusterId } } = catalog.member.status();
         const move = await holdMove(host, "a", {
           clusterId,
-          to: host.deployment,
+          to: moves.deployment,
         });
         const { term } = group.status();
         const arrived = await moves.create("b", {

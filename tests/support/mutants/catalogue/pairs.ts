@@ -73,8 +73,13 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
       "a catalog that has lost an earlier skip issues a stored group's number",
     patches: [{
       file: "src/recovery/groups/group_names.ts",
-      find: `return lost + `,
-      replace: `return `,
+      find: `lost + MIN_SKIP`,
+      replace: `MIN_SKIP`,
+    }, {
+      // The term covers the lost skip too, unless the repair has also lost that.
+      file: "src/recovery/force/force_new_cluster.ts",
+      find: `countSkipped(forced.lastTerm, term)`,
+      replace: `countSkipped(end().term, term)`,
     }],
   },
   {
@@ -228,7 +233,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
   },
   {
     id: "restore-misses-a-lost-skip",
-    what: "a restore repeats revisions after the catalog has lost a recovery",
+    what: "a recovery skips more than its term tells a later restore",
     tests: ["tests/integration/cli/named_groups_test.ts"],
     patches: [{
       file: "src/recovery/force/force_new_cluster.ts",
