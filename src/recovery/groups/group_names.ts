@@ -31,6 +31,7 @@ import {
 } from "../../rsm/session_snapshot.ts";
 import { describeGroups, type NamedGroup } from "../../util/describe_groups.ts";
 import { NUMBER_PREFIX, parseSelector } from "../../util/group_selector.ts";
+import { isObject } from "../../util/is_object.ts";
 import type { GroupSource } from "./copy_group.ts";
 import {
   type CheckedBackup,
@@ -314,12 +315,18 @@ async function readName(
   let hasState = snapshot !== undefined;
   for await (const entry of streamEntries(storage, stored)) {
     if (entry.type !== "command") continue;
-    const { control } = decodeEntry(entry.data);
+    const { command, control } = decodeEntry(entry.data);
     if (control?.type === "name") return control.name;
     // A machine's due command can precede the name.
-    hasState ||= control === undefined;
+    hasState ||= control === undefined && !isKvSetting(command);
   }
   return hasState ? null : undefined;
+}
+
+/** Returns true for a command that a `KvMachine` proposes before it has served. */
+function isKvSetting(command: unknown): boolean {
+  return isObject(command) &&
+    (command.type === "setHistory" || command.type === "setFull");
 }
 
 /** Returns the library's own part of a group's snapshot, if it has a snapshot. */

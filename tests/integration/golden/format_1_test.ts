@@ -9,8 +9,14 @@ import {
   type StoredGroup,
 } from "@balsa/raft";
 import { startCatalog } from "@balsa/raft/catalog";
+import { KvMachine } from "@balsa/raft/machines/kv";
+import { MemoryStorage } from "@balsa/raft/testing";
 import { groupOf } from "../../../src/catalog/entries.ts";
+import { EMPTY_CONF } from "../../../src/core/types.ts";
 import { GroupNames } from "../../../src/recovery/groups/group_names.ts";
+import { CommandCodec } from "../../../src/rsm/command_codec.ts";
+import { encodeControlEntry } from "../../../src/rsm/control_entries.ts";
+import { createGroup } from "../../../src/rsm/restore_group.ts";
 import {
   listEntries,
   readSettled,
@@ -119,6 +125,36 @@ describe("A recovery", () => {
       }
     });
   }
+
+  it("tells a group without a name from one that has never served", async () => {
+    const codec = new CommandCodec(new KvMachine());
+    const setting = codec.encode({ type: "setFull", isFull: true });
+    const write = codec.encode({ type: "delete", key: "a" });
+    const name = encodeControlEntry({ type: "name", name: "a" });
+    const logs = [[], [setting], [setting, write], [setting, write, name]];
+    const storage = new MemoryStorage();
+    await storage.open({ deployment: "golden" });
+    const sources = [];
+    for (const [at, log] of logs.entries()) {
+      const group = at === 0 ? 1 : 1_000_000 + at;
+      await createGroup(storage, { group, id: 1, conf: EMPTY_CONF });
+      const entries = log.map((
+        data,
+        at,
+      ) => ({ type: "command", term: 1, index: at + 1, data } as const));
+      await storage.write([{ group, entries }]);
+      sources.push({
+        storage,
+        stored: present(await storage.readGroup(group)),
+      });
+    }
+    const names = await GroupNames.ofLogs(sources);
+    assert(names.hasNeverServed(1_000_001));
+    assertEquals(names.unclaimed(), [
+      { group: 1_000_002, name: "number:1000002" },
+      { group: 1_000_003, name: "a" },
+    ]);
+  });
 
   for (const { folder, version } of findFrozen(RECOVERIES)) {
     it(`keeps a tenant of ${version}, wherever the catalog's log ends`, async () => {
