@@ -159,7 +159,8 @@ describe("scheduleBackups()", () => {
         const { leader } = await world.ledGroup();
         const to = new Bucket();
         const url = "https://me:s3cret@bucket.example/a?signature=s3cret";
-        to[method] = () => Promise.reject(new Error(`No route to ${url}`));
+        const fail = () => Promise.reject(new Error(`No route to ${url}`));
+        Object.assign(to, { [method]: fail });
         void scheduleBackups(leader, {
           to,
           everyMs,
