@@ -265,7 +265,8 @@ const RESTART_COMMANDS: Commands = {
       "host-2:9000 --wait 5m && ssh host-2 systemctl restart orders",
     ],
     notes:
-      `If you specify MEMBER, the command waits until that member is safe to stop.
+      `If you specify MEMBER, the command waits until that member is safe to stop,
+and reserves it: no other voter may stop until it has restarted, or for a minute.
 Otherwise it waits only with --wait, until any member is.
 ${MEMBER_NOTE}`,
     run: planRestart,
@@ -629,6 +630,11 @@ const TABLE_COMMANDS: Commands = {
       value: "USER",
       help:
         "run as the user with this ID, which the handler receives as ctx.caller",
+    }, {
+      name: "idempotency-key",
+      value: "KEY",
+      help:
+        "print the first result if the command has already run with this key (a random key)",
     }, ...GROUP_FLAGS],
     examples: ["stats", `hold '{"seat":"A1"}' --caller alice`],
     run: runCall,

@@ -19,7 +19,7 @@ import { quoteWords } from "../util/quote_words.ts";
 import type { Invocation } from "./command.ts";
 import { type CliExitCode, EXIT, ExitError, usage } from "./exit.ts";
 import { formatTable } from "./output.ts";
-import { jsonPost } from "./servers.ts";
+import { isUsageError, jsonPost, ResponseError } from "./servers.ts";
 
 const DEFAULT_ROWS = 50;
 const MAX_CELL_LENGTH = 200;
@@ -92,16 +92,45 @@ export function acceptRelease(call: Invocation): Promise<CliExitCode> {
 export async function runCall(call: Invocation): Promise<CliExitCode> {
   const [name, input] = call.args;
   const [kind, caller] = [call.flags.get("kind"), call.flags.get("caller")];
-  const body = await call.servers.read(
-    "/data/call",
-    callResultSchema,
-    jsonPost({ name, kind, caller, input: parseJson(input) }),
-  );
+  const { servers } = call;
+  const request = jsonPost({ name, kind, caller, input: parseJson(input) });
+  const send = (key?: string) =>
+    servers.read("/data/call", callResultSchema, {
+      ...request,
+      headers: { ...request.headers, ...key && { "idempotency-key": key } },
+    });
+  const given = call.flags.get("idempotency-key");
+  if (given === "") throw usage("Cannot call: --idempotency-key is empty");
+  const key = given ?? crypto.randomUUID();
+  const body = await send(key).catch((error) => {
+    if (isUsageError(error)) throw error;
+    if (!(error instanceof ResponseError) || error.isOutcomeUnknown) {
+      throw adviseRetry(error, key);
+    }
+    // An operator must be able to act when the application has used up the room
+    // for keys. A new key has no earlier attempt to protect.
+    if (error.code === "tooManyKeys" && given === undefined) return send();
+    throw error;
+  });
   const { result } = body;
   if (call.form === "json") call.io.out(JSON.stringify({ result }));
   else if (result !== undefined) call.io.out(formatJson(result, 2));
   else call.io.out(body.kind === "query" ? "undefined" : "done");
   return EXIT.ok;
+}
+
+/** Adds the key that makes a retry safe to the error of a call. */
+function adviseRetry(error: unknown, key: string): ExitError {
+  const message = `${
+    messageOf(error)
+  }. To retry a command without running it twice, add ${
+    quoteWords([`--idempotency-key=${key}`])
+  }`;
+  const failure = new ExitError(EXIT.failed, message, error);
+  const { json } = error instanceof ExitError ? error : failure;
+  const details = { ...JSON.parse(json).error, message, idempotencyKey: key };
+  failure.json = JSON.stringify({ error: details });
+  return failure;
 }
 
 async function sendRepair(

@@ -1,5 +1,7 @@
 /** Browses and repairs a named group with `balsa`, through the admin app. */
 import { assert, assertEquals, assertMatch } from "@std/assert";
+import type { ServerResponse } from "node:http";
+import { text } from "node:stream/consumers";
 import { describe, it } from "node:test";
 import {
   defineMachine,
@@ -23,6 +25,7 @@ import { withVirtualTime } from "../../support/host/virtual_time.ts";
 import { defineLinks } from "../../support/machines/define/links.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
+import { operate } from "../../support/cli/operator.ts";
 import { balsa, withServer } from "../../support/cli/run.ts";
 
 interface Setup {
@@ -74,6 +77,63 @@ function withGroup(test: (setup: Setup) => Promise<void>): Promise<void> {
 function parseLines(text: string) {
   return text.split("\n").map((line) => JSON.parse(line));
 }
+
+describe("balsa call", () => {
+  const newCounter = (idempotency = {}) =>
+    defineMachine({
+      state: { total: 0 },
+      commands: { add: { run: (state) => ++state.total } },
+      queries: { total: (state) => state.total },
+      idempotency,
+    });
+  const losses: Record<string, (response: ServerResponse) => unknown> = {
+    "a broken connection": (response) => response.destroy(),
+    "a proxy's timeout": (response) => response.writeHead(504).end("Timeout"),
+    "the member's timeout": (response) =>
+      response.writeHead(503).end(JSON.stringify({
+        error: { code: "timeout", message: "late", outcome: "unknown" },
+      })),
+  };
+  for (const [loss, lose] of Object.entries(losses)) {
+    it(`names the key with which a retry after ${loss} runs once`, async () => {
+      await using cluster = await startTestCluster(newCounter());
+      const app = adminApp(cluster.member(1), { insecure: true });
+      let key = "";
+      await withServer(async (request, response) => {
+        const headers = request.headers as Record<string, string>;
+        await call(app, "POST /data/call", await text(request), headers);
+        lose(response);
+      }, async (address) => {
+        const { err } = await balsa(
+          "call",
+          "add",
+          "--json",
+          "--endpoint",
+          address,
+        );
+        const { idempotencyKey, message } = JSON.parse(err).error;
+        key = `--idempotency-key=${idempotencyKey}`;
+        assert(message.endsWith(key), message);
+      });
+      assertEquals(await operate(cluster.member(2), "call", "add", key), "1");
+      assertEquals(await operate(cluster.member(2), "call", "add"), "2");
+      assertEquals(await operate(cluster.member(2), "call", "add"), "3");
+      assertEquals(await operate(cluster.member(2), "call", "total", key), "3");
+    });
+  }
+
+  it("works when there is no room for keys, unless it is given a key", async () => {
+    await using cluster = await startTestCluster(
+      newCounter({ maxBytes: 1_024 }),
+    );
+    const member = cluster.member(1);
+    for (let total = 1; total <= 10; total++) {
+      assertEquals(await operate(member, "call", "add"), `${total}`);
+    }
+    const retry = await operate(member, "call", "add", "--idempotency-key=a");
+    assertMatch(retry, /^1: .*limit for idempotency keys/);
+  });
+});
 
 describe("balsa data", () => {
   it("writes every kind of key and value back unchanged, and logs no values", () =>
