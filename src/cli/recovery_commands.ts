@@ -86,16 +86,20 @@ function* describeRepair(plan: RepairPlan): Generator<string> {
   }
   const describe = (...groups: number[]) =>
     describeGroups(groups.map((group) => ({ group, name: plan.names[group] })));
+  const complete = new Set(plan.completeGroups);
+  const truncated = new Set(plan.truncatedGroups);
   // Summarize the named groups that lose no known entries. The advice for the
   // catalog's own group, which is printed below, applies to them too.
   const intact = new Set(
-    plan.groups.map(({ group }) => group).filter((group) =>
-      group in plan.names && !plan.truncatedGroups.includes(group)
-    ),
+    plan.groups.map(({ group }) => group)
+      .filter((group) => group in plan.names && !truncated.has(group)),
   );
-  if (intact.size > 0) {
-    yield `would keep all known entries of ${describe(...intact)}`;
-    yield "  the unreadable data may have held later entries of any of them";
+  const whole = [...intact].filter((group) => complete.has(group));
+  const open = [...intact].filter((group) => !complete.has(group));
+  if (whole.length > 0) yield `would keep all entries of ${describe(...whole)}`;
+  if (open.length > 0) {
+    yield `may lose the last entries of ${describe(...open)}`;
+    yield "  their logs have no hole, but the unreadable data may have continued them";
   }
   for (const saved of plan.groups.filter(({ group }) => !intact.has(group))) {
     const { group, id, lastIndex, others, needsNewCluster } = saved;
@@ -129,7 +133,13 @@ function* describeRepair(plan: RepairPlan): Generator<string> {
       ? "  the id of its member is unknown, so this host cannot refuse the member: do not start it again, because it would start without data"
       : "  its member cannot start again on this host";
   }
-  yield "The dropped data may include votes and acknowledged entries of this member. So the repaired directory gets a new storage id, and groups that know the old one refuse this member.";
+  if (plan.fencedGroups.length > 0) {
+    const fenced = plan.fencedGroups
+      .map((group) => ({ group, name: plan.names[group] }));
+    yield `would fence ${describeGroups(fenced, Infinity)}`;
+    yield "  the unreadable data may have recorded a move, deletion or replacement of each, so it refuses all calls until you delete or restore it. See docs/runbooks/move-tenant.md#after-a-recovery";
+  }
+  yield "The dropped data may include votes, acknowledged entries and whole groups of this member. So the repaired directory gets a new storage id, and groups that know the old one refuse this member.";
 }
 
 /** `force-new-cluster PATH` */

@@ -18,6 +18,7 @@ import {
 import { allMembers } from "../../core/tracker.ts";
 import type {
   AppliedConf,
+  Entry,
   GroupId,
   LogIndex,
   MemberId,
@@ -44,6 +45,7 @@ import {
   type Salvage,
   salvage,
 } from "./salvage.ts";
+import { fenceAfter, isComplete, planFences } from "./fences.ts";
 import { ToolError } from "../tool_error.ts";
 import type { Verification } from "../inspect/verify.ts";
 
@@ -91,11 +93,18 @@ export interface RepairPlan {
    * members. Do not start them again, because they would start without data.
    */
   readonly unprotectedGroups: readonly GroupId[];
-  /**
-   * Kept groups that are known to lose entries. Unreadable data may also have held
-   * the last entries of any other group.
-   */
+  /** Kept groups that are known to lose entries. */
   readonly truncatedGroups: readonly GroupId[];
+  /**
+   * Kept groups that are known to lose nothing. Unreadable data may have held the
+   * last entries of any other group.
+   */
+  readonly completeGroups: readonly GroupId[];
+  /**
+   * Named groups whose move, deletion or replacement may have been in the unreadable
+   * data. They refuse all calls until an operator deletes or restores them.
+   */
+  readonly fencedGroups: readonly GroupId[];
   /** The names of a catalog's groups, by their numbers. */
   readonly names: Readonly<Partial<Record<GroupId, string>>>;
 }
@@ -134,6 +143,7 @@ interface KeptGroup {
   /** The newest known configuration, even if the entry that held it is lost. */
   readonly newest: AppliedConf;
   readonly saved: SavedGroup;
+  readonly isOnlyMember: boolean;
 }
 
 /** A plan and the open log to copy from. */
@@ -142,6 +152,8 @@ interface Examination {
   readonly log: Salvage;
   readonly kept: readonly KeptGroup[];
   readonly catalog: GroupNames;
+  /** Includes the groups that are known to have ended. */
+  readonly fenced: ReadonlySet<GroupId>;
   /** Members of the lost groups, if their ids are known. */
   readonly lost: readonly Pick<StoredGroup, "group" | "id">[];
 }
@@ -176,14 +188,20 @@ async function examine(path: string): Promise<Examination> {
     if (id === undefined) unprotectedGroups.push(group);
     else lost.push({ group, id });
   }
-  const ends = new Map(groups.map((saved) => [saved.group, saved.lastIndex]));
-  const truncatedGroups = log.replay.groups.filter(({ group, knownIndex }) =>
-    group !== TOMBSTONE_GROUP && knownIndex > (ends.get(group) ?? Infinity)
-  ).map(({ group }) => group);
+  const replays = new Map(log.replay.groups.map((one) => [one.group, one]));
+  const losses = kept.flatMap(({ isOnlyMember, saved, source }) => {
+    const { group, lastIndex } = saved;
+    if (group === TOMBSTONE_GROUP) return [];
+    const replayed = replays.get(group);
+    const isTruncated = (replayed?.knownIndex ?? Infinity) > lastIndex;
+    const lostFrames = isNeeded ? log.replay.countLostAfter(replayed) : 0;
+    return { group, source, isOnlyMember, isTruncated, lostFrames };
+  });
   const catalog = await GroupNames.ofLogs(log.groups, [...verification.groups]);
   const names = Object.fromEntries(
     catalog.listedExcept([]).map(({ group, name }) => [group, name]),
   );
+  const { doubted, ended } = await planFences(losses, catalog);
   const plan = {
     directory: path,
     verification,
@@ -192,10 +210,14 @@ async function examine(path: string): Promise<Examination> {
     groups,
     lostGroups,
     unprotectedGroups,
-    truncatedGroups,
+    truncatedGroups: losses.filter(({ isTruncated }) => isTruncated)
+      .map(({ group }) => group),
+    completeGroups: losses.filter(isComplete).map(({ group }) => group),
+    fencedGroups: doubted,
     names,
   };
-  return { plan, log, kept, lost, catalog };
+  const fenced = new Set([...doubted, ...ended]);
+  return { plan, log, kept, lost, catalog, fenced };
 }
 
 /**
@@ -214,7 +236,8 @@ function keptGroup(source: GroupSource, trace: GroupTrace): KeptGroup[] {
   const isRegistered = conf.storageIds.some(({ id }) => id === memberId);
   const needsNewCluster = isRegistered || others.length > 0;
   const saved = { group, id: memberId, lastIndex, others, needsNewCluster };
-  return [{ source, newest, saved }];
+  const isOnlyMember = others.length === 0 && conf.voters.includes(memberId);
+  return [{ source, newest, saved, isOnlyMember }];
 }
 
 /**
@@ -260,31 +283,36 @@ export async function repair(
 }
 
 async function copyAll(
-  { catalog, kept, log, lost }: Examination,
+  { catalog, fenced, kept, log, lost }: Examination,
   storage: Storage,
   progress: ProgressListener | undefined,
 ): Promise<void> {
-  for (const { newest, saved, source } of kept) {
+  for (const { isOnlyMember, newest, saved, source } of kept) {
     const { group, lastIndex, id: memberId, prevTerm, termRuns } =
       source.stored;
     if (catalog.hasNeverServed(group)) continue;
     // A group that never held an election is in term 0, but entries need a term
     // of at least 1.
     const term = Math.max(1, source.stored.hardState.term);
-    // If no peer can hold the dropped entries, they are lost for good, and
-    // their revisions must not be reused.
-    const isOnlyMember = saved.others.length === 0 &&
-      newest.conf.voters.includes(memberId);
     const last = { index: lastIndex, term };
     const rescued = catalog.isCatalog(group) ? catalog.rescueAfter(last) : [];
     const firstTerm = recoveryTerm(term, Date.now());
+    const lastTerm = termRuns.at(-1)?.term ?? prevTerm;
     // The dropped entries may include the skip of an earlier recovery.
-    const skipped = countSkipped(termRuns.at(-1)?.term ?? prevTerm, firstTerm);
+    const skipped = countSkipped(lastTerm, firstTerm);
     const skip = skipEntry(
       { index: lastIndex + rescued.length, term: firstTerm },
       catalog.countSkip(group, skipped),
     );
+    // If no peer can hold the dropped entries, they are lost for good, and
+    // their revisions must not be reused.
     const more = isOnlyMember ? [...rescued, skip] : [];
+    if (fenced.has(group)) {
+      // `force-new-cluster` counts its own skip from the term of the last entry.
+      const end = { index: lastIndex, term: Math.max(1, lastTerm) };
+      if (!isOnlyMember) more.push(skipEntry(end, 0));
+      more.push(fenceAfter(more.at(-1) as Entry));
+    }
     const hardState = {
       ...source.stored.hardState,
       term: isOnlyMember ? firstTerm : term,

@@ -317,7 +317,7 @@ describe("the offline commands with a catalog", () => {
     damage(directory, "of acme");
     const { out } = await balsa("repair", directory);
     assertMatch(out, /would keep group "acme", member 2/);
-    assertMatch(out, /would keep all known entries of groups "/);
+    assertMatch(out, /(would keep all|may lose the last) entries of groups "/);
   });
 
   it("restore takes a partial backup's missing tenant from an earlier one", async () => {

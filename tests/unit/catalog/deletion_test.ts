@@ -101,6 +101,17 @@ describe("a deletion", () => {
       await put(await catalog.create("a"), "new");
     }));
 
+  it("stops the group on a removed host that returns after it was forced", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog, old } = await cutOffGroup(hosts);
+      await catalog.member.changeMembership({ remove: [1] });
+      await catalog.delete("a", { force: true });
+      await put(old, "cut off");
+      hosts.network.heal();
+      await until(() => old.status().stopped !== null);
+      await assertRejects(() => put(old, "late"), RaftError);
+    }));
+
   it("frees the name while a minority is down", () =>
     withHosts(3, async (hosts) => {
       const [{ catalog }, , third] = await hosts.startAll();

@@ -49,6 +49,10 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
       file: ENTRIES,
       find: `...isUnfinished ? [ifUnchanged(entry, [drop(owner)])] : [],`,
       replace: ``,
+    }, {
+      file: ENTRIES,
+      find: `drop(entry.name),`,
+      replace: `put(entry.name, { stage: "requested" }),`,
     }],
   },
   {
