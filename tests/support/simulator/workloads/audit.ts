@@ -88,6 +88,13 @@ export class EffectAudit implements HandlerAudit {
     this.#handlers = handlers;
     this.#own = own;
     this.#parts = parts;
+    // The secret is drawn once. A command that drew it would get other random
+    // numbers when it is executed again.
+    withVirtualGlobals(own, {
+      wallNow: () => 0,
+      now: () => 0,
+      random: handlers.parts.random.float,
+    }).inspect(own.view.draftCursorKey);
   }
 
   executed(execution: Execution): void {
