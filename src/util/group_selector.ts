@@ -10,8 +10,8 @@
 
 export const NUMBER_PREFIX = "number:";
 
-/** A decimal integer without leading zeros. */
-export const NUMBER: RegExp = /^(0|[1-9]\d{0,14})$/;
+/** A safe integer without leading zeros. A recovered catalog issues 16 digits. */
+export const NUMBER: RegExp = /^(0|[1-9]\d{0,14}|[1-8]\d{15})$/;
 
 /**
  * Returns the number or the name that an operator means. Without a catalog there
@@ -23,8 +23,8 @@ export function parseSelector(
 ): number | string {
   const hasPrefix = text.startsWith(NUMBER_PREFIX);
   const digits = hasPrefix ? text.slice(NUMBER_PREFIX.length) : text;
-  // The host stores its own records under the highest safe integer, which has
-  // too many digits for `NUMBER`.
+  // The host stores its own records under the highest safe integer, which is
+  // too large for `NUMBER`.
   const isNumber = (hasPrefix || !hasCatalog) &&
     (NUMBER.test(digits) || digits === `${Number.MAX_SAFE_INTEGER}`);
   return isNumber ? Number(digits) : text;

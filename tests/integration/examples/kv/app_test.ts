@@ -201,6 +201,8 @@ describe("The example's keys", () => {
       await json(put({ "if-none-match": "*" }));
       await assertError(put({ "if-none-match": "*" }), 412, "conflict");
       assertEquals(await json(put({ "if-match": '"1"' })), { revision: 2 });
+      const restored = { "if-match": '"1799159314000003"' };
+      await assertError(put(restored), 412, "conflict");
       const headers = { "if-match": '"1"' };
       await assertError(call("DELETE /kv/a", { headers }), 412, "conflict");
     }),
