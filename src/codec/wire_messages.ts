@@ -7,7 +7,6 @@
 import * as z from "zod/mini";
 import type { Envelope } from "../contracts/transport.ts";
 import type { AppendEntries, MessageHeader } from "../core/message.ts";
-import { MAX_TERM_START_NUMBERS } from "../core/term_starts.ts";
 import type { ConfChange, ConfState, Entry } from "../core/types.ts";
 import { copyBytes, joinBytes } from "../util/bytes.ts";
 import { BYTE_ARRAY } from "./bytes_schema.ts";
@@ -98,7 +97,8 @@ const confChange = z.codec(view, z.custom<ConfChange>(), {
 export const snapshotMeta = struct({ index: natural, term: natural, conf });
 const entryId = struct({ index: natural, term: natural });
 const mark = z.optional(z.literal(true));
-const termStarts = z.optional(list(natural, MAX_TERM_START_NUMBERS));
+/** Four numbers for each of up to 16 terms. */
+const termStarts = z.optional(list(natural, 64));
 
 /** Returns the schema of a message with the header and these fields. */
 function message<Fields extends Record<string, z.ZodMiniType>>(

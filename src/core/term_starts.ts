@@ -8,11 +8,10 @@
 import type { RestoredState } from "./ready.ts";
 import type { Entry, EntryId, LogIndex, Term } from "./types.ts";
 
+/** The wire format allows no more. */
 const MAX_TERM_STARTS = 16;
 /** Numbers for each term in a message. */
 const WIDTH = 4;
-/** The most numbers that a message contains. */
-export const MAX_TERM_START_NUMBERS: number = MAX_TERM_STARTS * WIDTH;
 
 /** The first entry of a term. */
 export interface TermStart extends EntryId {

@@ -11,6 +11,7 @@ import { withoutToken } from "../../transports/websocket/token.ts";
 import { decodeOwnCbor } from "../codec/cbor.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
+import { GUARDED_BOOTSTRAP } from "../host/initial_members.ts";
 import { startCustomMember } from "../member/start_member.ts";
 import { asRetryable, type Call, isWrite } from "../rpc/calls.ts";
 import { type Clock, systemClock } from "../util/clock.ts";
@@ -173,6 +174,8 @@ export class MemberObject<Group> extends DurableObject
     const start = (changes: DurableSettings["member"] = {}) =>
       startCustomMember({
         ...member,
+        // The registry remembers the other members.
+        ...GUARDED_BOOTSTRAP,
         address,
         ...changes,
         machine: machine?.(),

@@ -227,8 +227,8 @@ type Settings = z.output<typeof OPTIONS>;
  * - `listenFailed`: the member cannot listen on its address.
  * - `identityMismatch`, `replacedDisk`, `removedMember`: the data is not this
  *   member's, or the member was removed.
- * - `corrupt`, `diverged`, `unsupportedFormat`, `storageFailed`: the data
- *   cannot be used.
+ * - `corrupt`, `diverged`, `logConflict`, `unsupportedFormat`,
+ *   `storageFailed`: the data cannot be used.
  * - `machineFailed`: the state machine threw.
  * - `stopped`: the process is PID 1, as in a container, and received SIGTERM or
  *   SIGINT during a start without `signal`.

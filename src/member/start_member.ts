@@ -7,6 +7,7 @@
 import * as z from "zod/mini";
 import { type OptionShape, parseOptions } from "../codec/options.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
+import { keepGuard } from "../host/initial_members.ts";
 import type { GroupOptions, RaftHostOptions } from "../host/options.ts";
 import type { GroupFor, GroupHost } from "../host/raft_group.ts";
 import { type HostUse, LocalHost } from "../host/raft_host.ts";
@@ -101,7 +102,7 @@ export async function startCustomMember<C, R, Q = void, A = unknown, E = C>(
   options: MemberOptions<C, R, Q, A, E>,
 ): Promise<GroupFor<C, R, Q, A, E>> {
   const settings = parseOptions("Cannot start a member", OPTIONS, options);
-  return await startWithParts(settings, options.machine);
+  return await startWithParts(keepGuard(options, settings), options.machine);
 }
 
 /** Returns the option `address`, or else the member's entry in `members`. */

@@ -12,6 +12,7 @@ import {
 } from "../../../mod.ts";
 import type { RawNode } from "../../../src/core/raw_node.ts";
 import { LocalGroup } from "../../../src/host/local_group.ts";
+import { GUARDED_BOOTSTRAP } from "../../../src/host/initial_members.ts";
 import { MemoryStorage } from "../../../storage/memory.ts";
 import type { LogEntry, MemberFrame } from "./frame.ts";
 import { labelOf, Registers } from "./registers.ts";
@@ -95,6 +96,8 @@ export class Server {
       group: GROUP,
       id,
       ...(id <= size ? { members } : { join: true }),
+      // No server loses its disk, so a group of one may grow.
+      ...GUARDED_BOOTSTRAP,
       machine: this.#machine,
       limits: { timeoutMs: REQUEST_TIMEOUT_MS },
       tuning: {

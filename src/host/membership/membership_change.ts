@@ -25,6 +25,7 @@ import {
   RaftError,
   type RaftErrorCode,
 } from "../../contracts/errors.ts";
+import { SELF_LISTED } from "../initial_members.ts";
 import type { ProposeOptions } from "../options.ts";
 import { FORWARD_OPTIONS } from "../calls/call_options.ts";
 import { isUtf8Text } from "../../util/utf8_text.ts";
@@ -283,6 +284,7 @@ export type RefusalReason =
   | "corrected"
   | "leadershipLost"
   | "otherGroup"
+  | "selfListed"
   | "timeout"
   | "unconfirmed";
 
@@ -323,6 +325,10 @@ const REFUSALS: Readonly<
   otherGroup: [
     "invalidChange",
     "a new member belongs to another group that has data",
+  ],
+  selfListed: [
+    "invalidChange",
+    `the leader cannot add members: ${SELF_LISTED}`,
   ],
   timeout: ["timeout", "the deadline passed before the change took effect"],
   unconfirmed: [

@@ -173,6 +173,10 @@ export class Memberships {
         refusal("invalidChange", { outcome: "notAppended", more }),
       );
     }
+    if (this.#context.settings.mustStayAlone && change.add?.length) {
+      const about = { outcome: "notAppended" } as const;
+      return Promise.reject(refusal("selfListed", about));
+    }
     return this.#run({ ...plan, steps }, wait);
   }
 

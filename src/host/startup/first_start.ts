@@ -29,11 +29,17 @@ import type { MemberLocations } from "../peers/locations.ts";
 import type { Peers } from "../peers/peers.ts";
 import { removalReason } from "../context/stop_reasons.ts";
 import {
+  SELF_LISTED,
   toInitialMembers,
   withoutRoles,
   witnessesIn,
 } from "../initial_members.ts";
-import type { FirstOptions, InitialMember, StartSettings } from "../options.ts";
+import type {
+  FirstOptions,
+  GroupSettings,
+  InitialMember,
+  StartSettings,
+} from "../options.ts";
 import type { HostSettings } from "../settings.ts";
 import { ignoreDamage } from "../context/log_size.ts";
 
@@ -160,9 +166,13 @@ export function hostAddress(
  * the data belongs to another member, or if the configuration has a different
  * address for this member. `replacedDisk` if the configuration has a different
  * data directory for this member.
+ * @throws {RangeError} If the options would bootstrap a second group.
  */
 export function checkOwner(
-  { group, id: member }: { readonly group: GroupId; readonly id: MemberId },
+  { group, id: member, mustStayAlone }: Pick<
+    GroupSettings,
+    "group" | "id" | "mustStayAlone"
+  >,
   stored: StoredGroup,
   host: {
     readonly address: string;
@@ -189,6 +199,9 @@ export function checkOwner(
     throw new RaftError(reason.code, `${what}: ${reason.message}`);
   }
   const own = addressOf(conf, member);
+  if (mustStayAlone && own !== undefined && conf.addresses.length > 1) {
+    throw new RangeError(`${what}: the member has peers, but ${SELF_LISTED}`);
+  }
   if (own === undefined || own === host.address || host.moved) return;
   throw new RaftError(
     "identityMismatch",

@@ -21,7 +21,10 @@ import {
   toSteps,
 } from "../../host/membership/membership_change.ts";
 import type { MembershipOutcome } from "../../host/membership/memberships.ts";
-import { toInitialMembers } from "../../host/initial_members.ts";
+import {
+  GUARDED_BOOTSTRAP,
+  toInitialMembers,
+} from "../../host/initial_members.ts";
 import { tally } from "../../host/health/tally.ts";
 import { decodeEntry } from "../../rsm/command_codec.ts";
 import { TableMachine } from "../../machines/define/machine.ts";
@@ -514,6 +517,8 @@ export class SimGroup implements GroupContext, MemberProgram {
       group: this.group,
       id: member.id,
       ...(isInitialMember ? { members: initialMembers } : { join: true }),
+      // The nemesis never empties the disk of a single initial member.
+      ...GUARDED_BOOTSTRAP,
       // It has the same extensions as the machine that it wraps.
       machine: member.machine as SimMemberOptions["machine"],
       limits: {

@@ -7,6 +7,7 @@ import { assertEquals, assertObjectMatch } from "@std/assert";
 import { defineMachine } from "@balsa/raft";
 import { adminApp } from "@balsa/raft/admin";
 import type { AnyGroup } from "../../../src/host/raft_group.ts";
+import { GUARDED_BOOTSTRAP } from "../../../src/host/initial_members.ts";
 import { withPeer } from "../../support/golden/peer.ts";
 import { MEMBER } from "../../support/golden/sample.ts";
 
@@ -25,7 +26,12 @@ function withAdmin(
 ): Promise<void> {
   return withPeer(async (host, ask) => {
     const machine = newMachine();
-    const member = await host.startGroup({ ...MEMBER, group: 1, machine });
+    const member = await host.startGroup({
+      ...MEMBER,
+      ...GUARDED_BOOTSTRAP,
+      group: 1,
+      machine,
+    });
     adminApp(member, { token: "t".repeat(32) });
     await member.commands.add();
     // Only members may ask for changes.

@@ -14,6 +14,7 @@ import { ToolError } from "@balsa/raft/recovery";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
 import { inspect } from "../../../src/recovery/inspect/inspect.ts";
+import { GUARDED_BOOTSTRAP } from "../../../src/host/initial_members.ts";
 import type {
   KvAnswer,
   KvCommand,
@@ -267,6 +268,7 @@ describe("startMember() with restore", () => {
           group: 2,
           id: 1,
           members,
+          ...GUARDED_BOOTSTRAP,
           machine: new KvMachine(),
         }),
         "a",

@@ -4,6 +4,7 @@ import { RaftHost } from "../../../src/host/raft_host.ts";
 import type { ExtendedMachine } from "../../../src/contracts/state_machine.ts";
 import type { Transport } from "../../../src/contracts/transport.ts";
 import { WorkerHost } from "../../../src/workers/mod.ts";
+import { GUARDED_BOOTSTRAP } from "../../../src/host/initial_members.ts";
 import { MemoryStorage } from "../../../storage/memory.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
 import { freeAddress } from "../../support/ports.ts";
@@ -106,6 +107,7 @@ describe("WorkerHost", () => {
       ...options,
       id: 1,
       members: [{ id: 1, address }],
+      ...GUARDED_BOOTSTRAP,
       machine: machines.journal(),
     });
     const line = "x".repeat(200_000);

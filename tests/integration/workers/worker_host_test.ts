@@ -324,7 +324,10 @@ describe("WorkerHost with one member", () => {
           snapshots: { trailing: 0 },
         } as const;
         const members = [{ id: 1, address }];
-        const first = await host.startGroup({ ...options, id: 1, members });
+        const alone = await host.startGroup({ ...options, id: 1, members });
+        await alone.ready;
+        await alone.stop();
+        const first = await host.startGroup({ ...options, id: 1, join: true });
         const line = "x".repeat(100_000);
         for (let count = 0; count < 20; count++) await first.propose(line);
         await first.snapshot();

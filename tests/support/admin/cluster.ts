@@ -16,6 +16,7 @@ import {
 import { EventReader } from "../event_reader.ts";
 import { present } from "../present.ts";
 import { until } from "../waiting.ts";
+import { GUARDED_BOOTSTRAP } from "../../../src/host/initial_members.ts";
 
 export const TOKEN = "token-of-operators";
 
@@ -106,7 +107,14 @@ export class InMemoryCluster {
       const host = await this.startHost(id, storage);
       const app = adminApp(host, { token: TOKEN, ...options });
       const machine = new Journal();
-      const member = await host.startGroup({ group: 1, id, members, machine });
+      const member = await host.startGroup({
+        group: 1,
+        id,
+        members,
+        machine,
+        // Lets a test grow a group of one without a restart.
+        ...GUARDED_BOOTSTRAP,
+      });
       this.servers.push({ host, storage, member, app });
     }
     await until(() =>

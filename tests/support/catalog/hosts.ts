@@ -23,6 +23,7 @@ import {
   type VirtualTimeOptions,
   withVirtualTime,
 } from "../host/virtual_time.ts";
+import { GUARDED_BOOTSTRAP } from "../../../src/host/initial_members.ts";
 
 export type KvGroup = Catalog<unknown>["member"];
 
@@ -85,6 +86,8 @@ export class Hosts {
     const catalog = await startCatalog(host, {
       id,
       ...id <= this.#size ? { members } : { join: true },
+      // Lets a test grow a group of one without a restart.
+      ...GUARDED_BOOTSTRAP,
       limits: { timeoutMs: 60_000 },
       newMachine: () => new KvMachine(),
       onProblem: ({ message }) => problems.push(message),

@@ -15,6 +15,7 @@ import type { GroupEvent, HostEvent } from "../../../src/contracts/status.ts";
 import type { RaftGroup } from "../../../src/host/raft_group.ts";
 import { RaftHost } from "../../../src/host/raft_host.ts";
 import type { ExtendedMachine } from "../../../src/contracts/state_machine.ts";
+import { GUARDED_BOOTSTRAP } from "../../../src/host/initial_members.ts";
 import { RecordingLogger } from "../logger.ts";
 import { FakeNetwork } from "./fake_network.ts";
 import { MemoryDisk } from "./memory_disk.ts";
@@ -142,6 +143,8 @@ export class World {
       id,
       members: this.places.map((_, position) => memberAt(position + 1)),
       machine,
+      // Lets a test grow a group of one without a restart.
+      ...GUARDED_BOOTSTRAP,
       ...options,
     });
     await this.settle();

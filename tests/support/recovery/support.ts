@@ -23,6 +23,7 @@ import { WalStorage } from "@balsa/raft/storage/wal";
 import { MemoryNetwork } from "@balsa/raft/testing";
 import { recordEvents } from "../host/world.ts";
 import { temporaryDirectory } from "../temporary_directory.ts";
+import { GUARDED_BOOTSTRAP } from "../../../src/host/initial_members.ts";
 
 /** A group with the key-value machine. */
 export type KvGroup = RaftGroup<KvCommand, KvResult, KvQuery, KvAnswer>;
@@ -95,6 +96,8 @@ export class Site {
       group: 1,
       machine: new KvMachine(),
       limits: { timeoutMs: 20_000 },
+      // Lets a test grow a group of one without a restart.
+      ...GUARDED_BOOTSTRAP,
       ...group,
     });
     try {

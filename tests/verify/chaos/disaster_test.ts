@@ -71,7 +71,7 @@ describe("Disaster recovery", () => {
       const at = { 4: 3 };
       // A stall of the test machine must not trigger an election.
       const started = { deployment, flags: ["--election-timeout", "3s"] };
-      await site.serve({ ...started, id: 4, data: "3", members: [4], at });
+      await site.serve({ ...started, id: 4, data: "3", at });
       const joining = await Promise.all(
         [5, 6].map((id) => site.serve({ ...started, id, data: `${id}` })),
       );

@@ -208,13 +208,21 @@ export class Discovery {
    * Runs `work` with a search that is aborted by `until` or by host shutdown.
    */
   async #withSearch<T>(
-    { core, group, join, seeds = [] }: StartSettings,
+    { core, group, join, mustStayAlone, seeds = [] }: StartSettings,
     until: AbortSignal | undefined,
     work: (search: Search, signal: AbortSignal) => Promise<T>,
   ): Promise<T> {
     const probeMs = 2 * core.electionTicks * this.#options.engine.tickMs;
     const { release, signal } = joinSignals(until, this.#closing.signal);
-    const options = { ...this.#options, group, join, probeMs, seeds, signal };
+    const options = {
+      ...this.#options,
+      group,
+      join,
+      mustStayAlone,
+      probeMs,
+      seeds,
+      signal,
+    };
     try {
       return await unlessAborted(work(new Search(options), signal), signal);
     } finally {

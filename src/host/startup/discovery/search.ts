@@ -14,7 +14,11 @@ import { noop } from "../../../util/tasks.ts";
 import { sleep } from "../../../util/timers.ts";
 import { countOf } from "../../../util/wording.ts";
 import type { HostEngine } from "../../engine/turns.ts";
-import { numberedByAddress, witnessesIn } from "../../initial_members.ts";
+import {
+  numberedByAddress,
+  SELF_LISTED,
+  witnessesIn,
+} from "../../initial_members.ts";
 import type { FirstOptions, InitialMember, Seeds } from "../../options.ts";
 import {
   decideToBootstrap,
@@ -40,6 +44,8 @@ export interface SearchOptions {
   readonly seeds: Seeds;
   /** True if this host must not bootstrap. */
   readonly join: boolean;
+  /** True if this host must not join. */
+  readonly mustStayAlone: boolean;
   /** Timeout of a probe. The leader gets three times as long to add a member. */
   readonly probeMs: number;
   readonly signal: AbortSignal;
@@ -115,6 +121,9 @@ export class Search {
       case "wait":
         return decision.reason;
       case "join":
+        if (this.#options.mustStayAlone) {
+          return `this host has found a group, but ${SELF_LISTED}`;
+        }
         return await this.#findAlias(decision.leader) ??
           await this.#join(decision.leader);
       case "bootstrap": {

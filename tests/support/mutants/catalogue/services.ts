@@ -106,6 +106,28 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     }],
   },
   {
+    id: "self-listed-grows",
+    hazard: "H146",
+    what: "a member that lists only itself adds others",
+    tests: ["tests/unit/host/startup/discovery_test.ts"],
+    patches: [{
+      file: "src/host/membership/memberships.ts",
+      find: `this.#context.settings.mustStayAlone`,
+      replace: `false`,
+    }],
+  },
+  {
+    id: "self-listed-starts",
+    hazard: "H146",
+    what: "a member that lists only itself starts in a larger group",
+    tests: ["tests/unit/host/startup/discovery_test.ts"],
+    patches: [{
+      file: "src/host/startup/first_start.ts",
+      find: `conf.addresses.length > 1`,
+      replace: `false`,
+    }],
+  },
+  {
     id: "stale-snapshot-installed",
     hazard: "H63",
     what: "a member installs a snapshot that is older than its commit index",

@@ -241,6 +241,7 @@ export class DiscoveryHosts implements Fleet {
     if (size > MAX_SIZE) return;
     const [first, second] = [this.#addServer(size), this.#addServer(size)];
     this.#startSoon(first);
+    for (const server of servers) this.#relistSoon(server);
     const { voters = [], witnesses = [] } = this.checks.conf ?? {};
     const mayWitness = voters.length >= 2 && witnesses.length === 0 &&
       this.checks.listedWitness === undefined;
@@ -260,11 +261,25 @@ export class DiscoveryHosts implements Fleet {
     this.#startSoon(second);
   }
 
+  /** Restarts a server that lists only itself, because it admits nobody (H146). */
+  #relistSoon(server: Server): void {
+    if (this.sizes.get(server) !== 1) return;
+    this.#after(1 + this.#random.below(2 * START_MS), () => {
+      if ((this.checks.coreOf(server)?.commitIndex ?? 0) === 0) {
+        return this.#relistSoon(server);
+      }
+      if (this.sizes.get(server) !== 1) return;
+      this.sizes.set(server, Math.max(...this.sizes.values()));
+      server.restart();
+    });
+  }
+
   /** Gives a server the newest option `members`, from its next start on. */
   #editList(): void {
     const { servers } = this.#deployment;
     const server = this.#random.pick(servers);
     const before = this.sizes.get(server) ?? 0;
+    if (before === 1) return;
     // A process that is still in discovery would keep the old list.
     if ((this.checks.coreOf(server)?.stableIndex ?? 0) === 0) return;
     this.sizes.set(server, Math.max(...this.sizes.values()));

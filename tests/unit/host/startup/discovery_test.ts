@@ -9,6 +9,7 @@ import {
   type FoundMember,
 } from "../../../../src/host/startup/discovery/decision.ts";
 import { JOIN } from "../../../../src/host/startup/discovery/protocol.ts";
+import { GUARDED_BOOTSTRAP } from "../../../../src/host/initial_members.ts";
 import { Journal } from "../../../support/host/machines.ts";
 import { MemoryDisk } from "../../../support/host/memory_disk.ts";
 import {
@@ -104,7 +105,86 @@ function readLines(world: World, member: TestGroup): Promise<string[]> {
   return world.value(member.read(null));
 }
 
+/** The options with which host 1 would bootstrap a group by itself. */
+const ALONE: Readonly<Record<string, TestOptions>> = {
+  "a list": { members: toAddresses(1) },
+  "an id": { id: 1, members: toAddresses(1) },
+  "a list with ids": { members: [memberAt(1)] },
+  "a DNS name": { members: { ...DNS, expect: 1 } },
+};
+
+for (const [name, options] of Object.entries(ALONE)) {
+  describe(`A host that counts only itself in ${name} (H146)`, () => {
+    async function bootstrap(world: World): Promise<TestGroup> {
+      world.network.names.set(DNS.dns, toAddresses(1));
+      const first = await world.value(start(world, 1, options));
+      await write(world, first, ["a"]);
+      return first;
+    }
+
+    it("adds no member until it has restarted with `join`", () =>
+      withWorld(3, async (world) => {
+        const first = await bootstrap(world);
+        const joining = [start(world, 2), start(world, 3)];
+        await assertWaits(world, 2, "counts only itself", "`join`");
+        const add = [{ ...memberAt(9), role: "learner" } as const];
+        for (
+          const call of [
+            () => first.admit({ address: addressOf(9) }),
+            () => first.changeMembership({ add }),
+          ]
+        ) assert(isRaftError(await world.error(call()), "invalidChange"));
+        assertEquals(first.status().members.length, 1);
+        await world.restartHost(1);
+        const again = await world.value(
+          start(world, 1, { ...options, join: true }),
+        );
+        await started(world, ...joining);
+        await assertVoters(world, again, [1, 2, 3]);
+        assertEquals(await readLines(world, again), ["a"]);
+      }));
+
+    it("starts again while it is alone, but not once the group has grown", () =>
+      withWorld(3, async (world) => {
+        await bootstrap(world);
+        await world.restartHost(1);
+        await world.value(start(world, 1, options));
+        await world.restartHost(1);
+        const first = await world.value(start(world, 1));
+        await started(world, start(world, 2), start(world, 3));
+        await assertVoters(world, first, [1, 2, 3]);
+        await world.restartHost(1);
+        const error = await world.error(start(world, 1, options));
+        assert(error instanceof RangeError);
+        assertStringIncludes(error.message, "counts only itself");
+        const again = await world.value(start(world, 1));
+        assertEquals(await readLines(world, again), ["a"]);
+      }));
+  });
+}
+
 describe("Hosts without data and without ids", () => {
+  it("do not join if they expect only themselves behind a DNS name (H146)", () =>
+    withWorld(4, async (world) => {
+      await cluster(world);
+      world.network.names.set(DNS.dns, toAddresses(1, 2, 3, 4));
+      start(world, 4, { members: { ...DNS, expect: 1 } });
+      await assertWaits(world, 4, "counts only itself");
+    }));
+
+  it("bootstrap again once an empty host replaces a first leader that replicated nothing", () =>
+    withWorld(3, async (world) => {
+      lose(world, ({ type }) => type === "appendEntries");
+      const starts = [1, 2, 3].map((host) => start(world, host));
+      const members = await started(world, ...starts);
+      await world.until("a member leads", () => members.some(hasEntries));
+      const lost = members.findIndex(hasEntries);
+      await wipe(world, lost + 1);
+      world.network.heal();
+      members[lost] = await world.value(start(world, lost + 1));
+      await write(world, await world.leader(members), ["a"]);
+    }));
+
   it("bootstrap once all are up, whatever the order of their lists", () =>
     withWorld(3, async (world) => {
       const early = [
@@ -156,6 +236,8 @@ describe("Hosts without data and without ids", () => {
     withWorld(2, async (world) => {
       const members = toAddresses(1);
       await world.leader([await world.value(start(world, 1, { members }))]);
+      await world.restartHost(1);
+      await world.value(start(world, 1, { members, join: true }));
       const error = await world.error(start(world, 2, { members }));
       assertStringIncludes(
         messageOf(error),
@@ -167,11 +249,13 @@ describe("Hosts without data and without ids", () => {
 
   it("grow a group from 1 to 3 to 5 voters", () =>
     withWorld(5, async (world) => {
-      const first = await world.value(
-        start(world, 1, { members: toAddresses(1) }),
-      );
-      await write(world, first, ["a"]);
-      await started(world, start(world, 2), start(world, 3));
+      const alone = start(world, 1, { members: toAddresses(1) });
+      await write(world, await world.value(alone), ["a"]);
+      const joining = [start(world, 2), start(world, 3)];
+      await assertWaits(world, 2, "counts only itself");
+      await world.restartHost(1);
+      const first = await world.value(start(world, 1));
+      await started(world, ...joining);
       await assertVoters(world, first, [1, 2, 3]);
       const members = toAddresses(1, 2, 3, 4, 5);
       const added = await started(
@@ -440,7 +524,7 @@ describe("A host without an id", () => {
   it("inherits its former member's role, even in a group with a witness", () =>
     withWorld(4, async (world) => {
       const first = await world.value(
-        start(world, 1, { members: toAddresses(1) }),
+        start(world, 1, { members: toAddresses(1), ...GUARDED_BOOTSTRAP }),
       );
       await world.leader([first]);
       const roles = [[2, "voter"], [3, "witness"], [4, "learner"]] as const;

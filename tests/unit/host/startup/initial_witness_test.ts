@@ -21,6 +21,7 @@ import {
   type World,
   write,
 } from "../../../support/host/world.ts";
+import { GUARDED_BOOTSTRAP } from "../../../../src/host/initial_members.ts";
 
 const witnessAt = (host: number) =>
   ({ address: addressOf(host), role: "witness" }) as const;
@@ -266,7 +267,10 @@ describe("A member without a machine", () => {
 
   it("waits to join until the group has a second voter", () =>
     withWorld(3, async (world) => {
-      const first = start(world, 1, { members: SERVERS.slice(0, 1) });
+      const first = start(world, 1, {
+        members: SERVERS.slice(0, 1),
+        ...GUARDED_BOOTSTRAP,
+      });
       await world.value((await world.value(first)).ready);
       const witness = start(world, 3);
       assertStringIncludes(await whyWaiting(world, 3), "two voters");

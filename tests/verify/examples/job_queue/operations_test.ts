@@ -21,9 +21,8 @@ describe("a cluster of the compiled job queue", () => {
       const ids = async () =>
         (await operator.settle()).map(({ id }) => id).sort();
       await operator.grow(servers.all.slice(0, 1));
-      clients.start();
-      await clients.progress();
       await operator.grow(servers.all.slice(1, 3));
+      clients.start();
       await clients.progress();
       await operator.grow(servers.all.slice(3, 5));
       assertEquals(await ids(), [1, 2, 3, 4, 5]);

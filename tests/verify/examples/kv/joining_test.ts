@@ -60,6 +60,14 @@ function serve(
   return start(machine, ...members, ...own, ...args);
 }
 
+/** Bootstraps machine 0 alone, and restarts it with --join so that it may grow. */
+async function serveFirst(...args: string[]): Promise<TestProcess> {
+  const alone = serve(0, [0], ...args);
+  await alone.line(/^ready/);
+  await alone.signal("SIGTERM");
+  return serve(0, [0], "--join", ...args);
+}
+
 /** Kills a server, and deletes the data of its machine. */
 async function wipe(
   server: TestProcess | undefined,
@@ -146,7 +154,7 @@ describe("serve without --id", () => {
 
   it("joins through any member, and later continues without that member", async () => {
     const second = serve(1, [0]);
-    serve(0, [0]);
+    await serveFirst();
     await second.line(/^ready id=2 /);
     await untilMembers(0, "1 voter,2 voter");
     const third = serve(2, [1]);
@@ -160,7 +168,7 @@ describe("serve without --id", () => {
 
   it("also joins through a witness", async () => {
     const witness = ["--id", "3", "--raft", `${raft[2]}`, "--join"];
-    const servers = [serve(0, [0]), serve(1, [0]), start(2, ...witness)];
+    const servers = [await serveFirst(), serve(1, [0]), start(2, ...witness)];
     await Promise.all(servers.map((server) => server.line(/^started/)));
     await untilMembers(0, "1 voter,2 voter");
     await changeMembers({
@@ -178,7 +186,7 @@ describe("serve without --id", () => {
 
   it("can join with the right --deployment after it has tried a wrong one", async () => {
     const right = ["--deployment", "kv-2"];
-    await serve(0, [0], ...right).line(/^ready/);
+    await (await serveFirst(...right)).line(/^ready/);
     const wrong = serve(1, [0]);
     await wrong.line(/"kv-2"/, "err");
     await wrong.signal("SIGTERM");
@@ -186,7 +194,7 @@ describe("serve without --id", () => {
   });
 
   it("exits with 3 when removed, and cannot rejoin until its address is admitted", async () => {
-    serve(0, [0]);
+    await serveFirst();
     const second = serve(1, [0]);
     await second.line(/^ready/);
     await untilMembers(0, "1 voter,2 voter");

@@ -8,6 +8,7 @@ import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import type { KvGroup } from "../../../etcd/store.ts";
 import { until } from "../../../../../tests/support/waiting.ts";
 import { TestClient } from "./client.ts";
+import { GUARDED_BOOTSTRAP } from "../../../../../src/host/initial_members.ts";
 
 /** A member with a client that is connected to it. */
 export interface EtcdMember {
@@ -56,6 +57,8 @@ export async function withMembers(
       group: 1,
       id,
       members: addresses,
+      // Lets a test grow a group of one without a restart.
+      ...GUARDED_BOOTSTRAP,
       machine,
       limits: { maxEntryBytes: MAX_ENTRY_BYTES, maxStateBytes },
     });

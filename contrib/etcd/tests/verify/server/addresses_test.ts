@@ -46,6 +46,14 @@ async function serve(id: number, ...args: string[]): Promise<TestProcess> {
   return server;
 }
 
+/** Bootstraps a member alone, and restarts it with --join so that it may grow. */
+async function serveFirst(id: number, ...args: string[]): Promise<TestProcess> {
+  const alone = await serve(id, ...args);
+  await put(alone, "a", "first");
+  await alone.signal("SIGTERM");
+  return await serve(id, ...args, "--join");
+}
+
 async function stopAll(signal: "SIGKILL" | "SIGTERM"): Promise<Ended[]> {
   const stopping = running;
   running = [];
@@ -267,7 +275,7 @@ describe("a member of another cluster", () => {
     const trio = ["--members", members(IDS, raft)];
     const servers = await Promise.all([
       ...IDS.map((id) => serve(id, ...trio, ...place(id))),
-      serve(4, "--members", members([4], raft.slice(3)), ...place(4)),
+      serveFirst(4, "--members", members([4], raft.slice(3)), ...place(4)),
     ]);
     await put(present(servers[0]), "a", "of the trio");
     for (let count = 0; count < 5; count++) {
@@ -303,7 +311,7 @@ describe("a joining member", () => {
   it("joins after its wrong address was corrected, and can then move and restart", async () => {
     const [http = 0, raft = 0, wrong = 0, right = 0, later = 0, own = 0] =
       await freePorts(6);
-    const leader = await serve(
+    const leader = await serveFirst(
       1,
       ...["--members", `1=127.0.0.1:${raft}`, "--http", `127.0.0.1:${http}`],
     );

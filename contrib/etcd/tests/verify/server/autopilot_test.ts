@@ -8,14 +8,20 @@ import { put } from "../../support/e2e/gateway.ts";
 import { startProgram } from "../../support/e2e/program.ts";
 
 it("--autopilot promotes a learner if there are too few voters, and logs this as JSON", async (t) => {
+  const data = temporaryDirectory();
   const serve = (id: number, address: string, ...flags: string[]) =>
     startProgram([
       ...["serve", `--id=${id}`, `--members=${id}=${address}`, ...flags],
-      ...["--http=127.0.0.1:0", `--data=${temporaryDirectory()}`],
+      ...["--http=127.0.0.1:0", `--data=${data}/${id}`],
     ]);
   const [own, address] = [await freeAddress(), await freeAddress()];
   const flags = ["--autopilot=3", "--autopilot-after=10s", "--log-format=json"];
-  const first = serve(1, own, ...flags);
+  // A member that lists only itself admits others only with --join.
+  const alone = serve(1, own);
+  await alone.line(/^ready/);
+  await put(alone, "a", "0");
+  await alone.signal("SIGTERM");
+  const first = serve(1, own, "--join", ...flags);
   const second = serve(2, address, "--join");
   t.after(() => Promise.all([first, second].map((it) => it.signal("SIGKILL"))));
   const [, http] = await first.line(/^ready .*http=(\S+)/);

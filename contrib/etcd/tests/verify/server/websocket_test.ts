@@ -38,13 +38,18 @@ for (const s of ["", "s"]) {
         ...[...trust, ...credentials, ...flags],
       ]);
     const [one, other] = [await freeAddress(), await freeAddress()];
-    const first = serve(1, one);
+    // A member that lists only itself admits others only with --join.
+    const alone = serve(1, one);
+    const options = s ? { ca: CA } : {};
+    await alone.line(/^ready/);
+    await put(alone, "a", "0", options);
+    await alone.signal("SIGTERM");
+    const first = serve(1, one, "--join");
     const second = serve(2, other, "--join");
     t.after(() =>
       Promise.all([first, second].map((it) => it.signal("SIGKILL")))
     );
-    await second.line(/^ready/);
-    const options = s ? { ca: CA } : {};
+    await Promise.all([first, second].map((it) => it.line(/^ready/)));
     const value = "v".repeat(200_000);
     await put(first, "a", value, options);
     const { code, err } = await balsa(

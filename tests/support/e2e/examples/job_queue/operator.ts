@@ -35,7 +35,13 @@ export class Operator {
   /** Adds servers to the list and starts them. The first ones bootstrap. */
   async grow(added: readonly Server[]): Promise<void> {
     const servers = this.#servers;
+    const [first, second] = servers.members;
     servers.members = [...servers.members, ...added];
+    // A server that lists only itself admits no other.
+    if (first !== undefined && second === undefined) {
+      await servers.end(first.id, "SIGTERM");
+      servers.start(first);
+    }
     for (const server of added) servers.start(server);
     await this.settle();
   }

@@ -28,6 +28,7 @@ import type { LocalHost } from "../../../../../src/host/raft_host.ts";
 import { KvMachine } from "../../../../../src/machines/kv/machine.ts";
 import type { SimRandom } from "../../../../../src/simulator/base/prng.ts";
 import { Violation } from "../../../../../src/simulator/base/violation.ts";
+import { GUARDED_BOOTSTRAP } from "../../../../../src/host/initial_members.ts";
 import type { Deployment, Server } from "../deployment.ts";
 import { NameChecks } from "./name_checks.ts";
 
@@ -175,6 +176,8 @@ export class Cluster {
       snapshots,
       tuning,
       ...this.#identityOf(server),
+      // Lets a cluster of one grow without a restart.
+      ...GUARDED_BOOTSTRAP,
       newMachine: (name) => program.newMachine(server, name),
       groupOptions: () => ({
         limits: { maxStateBytes: program.maxGroupBytes },
