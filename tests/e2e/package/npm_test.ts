@@ -12,7 +12,7 @@ import { join } from "node:path";
 import { before, describe, it } from "node:test";
 import { gzipSync } from "node:zlib";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
-import { buildNpmPackage } from "../../../tools/build_npm.ts";
+import { buildNpmPackage, OLDEST_HONO } from "../../../tools/build_npm.ts";
 import { isExperimental } from "../../../tools/module_doc.ts";
 import { readEntryPoints, VERSION } from "../../../tools/packages.ts";
 import { findBun, findNode24 } from "../../../tools/programs.ts";
@@ -105,7 +105,8 @@ before(async () => {
   const flags = ["--ignore-scripts", "--no-audit", "--prefer-offline"];
   const others = ["zod@4", "typescript@5", "@types/node@20", "esbuild@0.25"];
   tarball = buildNpmPackage(project);
-  run("npm", "install", ...flags, tarball, ...others);
+  // The rest of the tests run on the oldest supported Hono 5.
+  run("npm", "install", ...flags, tarball, `hono@${OLDEST_HONO}`, ...others);
 });
 
 describe("The example in the README", () => {

@@ -86,8 +86,8 @@ const HANDSHAKE_MUTANTS: readonly Mutant[] = [
     tests: ["tests/integration/transports/certificates_test.ts"],
     patches: [{
       file: "transports/node/tls.ts",
-      find: `secret !== undefined || !("Deno" in globalThis)`,
-      replace: `true`,
+      find: `if ("Deno" in globalThis) {`,
+      replace: `if (false) {`,
     }],
   },
   {
