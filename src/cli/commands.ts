@@ -370,11 +370,18 @@ const GROUP_COMMANDS: Commands = {
     }, {
       name: "force",
       help:
-        "end the move even if the destination is permanently lost or was recovered",
+        "end the move although the destination cannot confirm that it has the group",
+    }, {
+      name: "lost",
+      value: "DEPLOYMENT",
+      help:
+        "declare that this destination is shut down for good, and will never serve the group; can be repeated",
+      repeats: true,
     }, ...HOST_FLAGS],
     examples: [
       "acme --to https://west:8000/admin",
       "acme --to https://west:8000/admin --cancel",
+      "acme --to https://west:8000/admin --cancel --lost west",
     ],
     notes: `--endpoint is the source. The TLS flags apply to both clusters.
 The group refuses all calls until the move is finished or canceled.`,

@@ -99,8 +99,27 @@ export function judge(
   if (!cancel && mayFinish && force && areLost(absent)) return deployment;
   const isConfirmed = rivals.length > 0 ? areLost(rivals) : force;
   if (cancel && mayCancel && isConfirmed) return undefined;
+  const choices = { absent, mayCancel, mayFinish, rivals };
+  const doubt = describeDoubt(arrival, plan, absent.length > 0);
+  throw new Undecided([doubt, ...advise(orders, arrival, choices)].join(". "));
+}
 
-  const advice = [describeDoubt(arrival, plan, absent.length > 0)];
+interface Choices {
+  /** The clusters that must be declared lost to finish. */
+  readonly absent: readonly string[];
+  /** The clusters that must be declared lost to cancel. */
+  readonly rivals: readonly string[];
+  readonly mayFinish: boolean;
+  /** False if the destination's group has to be deleted first. */
+  readonly mayCancel: boolean;
+}
+
+function advise(
+  orders: Orders,
+  { deployment, movedTo }: StepOutput<"decide">,
+  { absent, mayCancel, mayFinish, rivals }: Choices,
+): string[] {
+  const advice = [];
   if (movedTo !== undefined) {
     advice.push(
       `"${deployment}" has begun or finished a move of this name to "${movedTo}". If that move is unfinished, end it first. If "${movedTo}" is this source before a recovery, the source may have the only copy`,
@@ -126,7 +145,7 @@ export function judge(
       formatMove(orders, flags, rivals)
     }`,
   );
-  throw new Undecided(advice.join(". "));
+  return advice;
 }
 
 function describeDoubt(

@@ -8,7 +8,9 @@ import { defineMachine, RaftError, Table } from "@balsa/raft";
 import { adminApp, moveGroup, type MoveGroupOptions } from "@balsa/raft/admin";
 import { type NamedGroupOptions, startCatalog } from "@balsa/raft/catalog";
 import { connect } from "@balsa/raft/client";
+import { restore } from "@balsa/raft/recovery";
 import { rpcApp } from "@balsa/raft/rpc";
+import { MemoryStorage } from "@balsa/raft/testing";
 import { getRequestListener } from "@hono/node-server";
 import { Hono } from "hono";
 import * as z from "zod/mini";
@@ -156,7 +158,8 @@ async function withFetch(clusters: Cluster[], test: () => Promise<unknown>) {
   globalThis.fetch = async (url, init) => {
     const request = new Request(url, init);
     request.signal.throwIfAborted();
-    const { origin } = new URL(request.url);
+    const { origin, protocol } = new URL(request.url);
+    if (protocol === "https:") throw new TypeError("The handshake has failed");
     const cluster = clusters.find((one) => one.origin === origin);
     return await (cluster?.fetch(request) ?? fetch(request));
   };
@@ -203,6 +206,13 @@ function moveByCli(from: Cluster, to: Cluster, ...flags: string[]) {
   return from.groups("move", NAME, ...flags);
 }
 
+/** Runs the last command that a message prints. */
+function followAdvice(from: Cluster, to: Cluster, message: string) {
+  const command = present(message.match(/(?<=`balsa )[^`]+/g)?.at(-1));
+  const words = command.replaceAll("'", "").split(" ");
+  return from.run(...words, `--to-token-file=${to.tokenFile}`);
+}
+
 const BEFORE = { copy: /\/backup$/, upload: /last=yes/, finish: /\/finish$/ };
 
 /** Kills a mover just before the copy, the end of the upload, or the last step. */
@@ -246,6 +256,22 @@ async function backUp(cluster: Cluster): Promise<string> {
   const file = join(temporaryDirectory(), "backup");
   assertEquals((await cluster.groups("backup", NAME, file)).err, "");
   return file;
+}
+
+/** Starts a cluster of one host from a backup of another cluster. */
+async function recover(
+  hosts: Hosts,
+  original: Cluster,
+  deployment: string,
+  id: number,
+): Promise<Cluster> {
+  const file = join(temporaryDirectory(), "backup");
+  assertEquals((await original.run("backup", file)).err, "");
+  const storage = new MemoryStorage();
+  const members = [{ id: 1, address: addressOf(id) }];
+  await restore({ deployment, file, id: 1, members, storage });
+  hosts.disks.set(id, storage);
+  return await startCluster(hosts, deployment, [id]);
 }
 
 describe("A move", () => {
@@ -449,18 +475,78 @@ describe("An unfinished move", () => {
       await assertHome(east, west);
     }));
 
-  it("needs force to be canceled while the destination is down", () =>
+  it("is canceled while the destination is down only if that is declared lost", () =>
     withClusters(async (east, west) => {
       await interrupt(east, west);
       takeDown(west);
-      for (const flags of [[], ["--force"], ["--cancel"]]) {
-        const { err } = await moveByCli(east, west, ...flags);
+      for (
+        const flags of [
+          "--force",
+          "--lost=west",
+          "--cancel --force",
+          "--cancel",
+        ]
+      ) {
+        const { err } = await moveByCli(east, west, ...flags.split(" "));
         assertMentions(err, "502 Bad Gateway", west.url, "unfinished");
         await assertFenced(east);
       }
-      const { err, out } = await moveByCli(east, west, "--cancel", "--force");
-      assertMentions(err || out, '"east" serves');
+      const mistyped = await moveByCli(east, west, "--cancel", "--lost=wset");
+      assertMentions(mistyped.err, '"wset"', '"west"', "unfinished");
+      const { err } = await moveByCli(east, west, "--cancel");
+      const { code, out } = await followAdvice(east, west, err);
+      assertEquals(code, 0);
+      assertMentions(out, '"east" serves', '"west"');
       await assertHome(east, west);
+    }));
+
+  it("is not canceled at a mistaken URL, or at one dead host", () =>
+    withClusters(async (east, west) => {
+      await interrupt(east, west, "finish");
+      const dead = `${west.url}/dead`;
+      west.proxy = async ({ url }, forward) =>
+        url.startsWith(dead)
+          ? new Response(BAD_GATEWAY, { status: 502 })
+          // The live host is not ready, so the command prefers the dead one.
+          : url.endsWith("/readyz")
+          ? new Response(null, { status: 503 })
+          : await forward();
+      const tls = west.url.replace("http:", "https:");
+      for (
+        const [url, flag] of [
+          [tls, "--force"],
+          [tls, "--lost=west"],
+          [dead, "--force"],
+          [`${dead},${west.url}`, "--lost=west"],
+          [west.url, "--lost=west"],
+        ] as const
+      ) {
+        const { code, err } = await moveByCli(
+          east,
+          { ...west, url },
+          "--cancel",
+          flag,
+        );
+        assertEquals(code, 1, `${url} ${flag}`);
+        if (url !== dead) {
+          assert(!err.includes("--lost"), err);
+          const advised = await followAdvice(east, west, err);
+          assertMentions(advised.err, "already serves");
+        }
+        await assertFenced(east);
+      }
+    }));
+
+  it("is not canceled if only the last attempts reach a dead host", () =>
+    withClusters(async (east, west) => {
+      await interrupt(east, west, "finish");
+      takeDown(west);
+      const error = { code: "noLeader", message: "There is no leader" };
+      const response = Response.json({ error }, { status: 503 });
+      intercept(west, /\/decide$/, () => Promise.resolve(response));
+      const canceling = move(east, west, { cancel: true, lost: ["west"] });
+      await failure(canceling, "groupMoving");
+      await assertFenced(east);
     }));
 
   it("is canceled even if the source loses the first cancellation", () =>
@@ -499,13 +585,18 @@ describe("An unfinished move", () => {
       await withFetch([north], () => interrupt(west, north));
       const canceling = move(east, west, { cancel: true, force: true });
       const { message } = await failure(canceling, "groupMoving");
-      assertMentions(message, "delete it there", '"north"');
+      assertMentions(message, 'delete the group in "west"', '"north"');
       await assertFenced(east);
 
       // The destination no longer serves the group, but knows who does.
       await withFetch([north], () => move(west, north));
-      const advice = await failure(move(east, west), "groupMoving");
-      assertMentions(advice.message, "--cancel --force", '"north"');
+      const { code, err } = await moveByCli(east, west, "--cancel", "--force");
+      assertEquals(code, 1);
+      await assertFenced(east);
+      await north.catalog.delete(NAME);
+      assertMentions(err, "--lost=north");
+      assertEquals((await followAdvice(east, west, err)).err, "");
+      await assertHome(east, north);
     }));
 
   it("is not reported once the retry on another host has canceled it", () =>
@@ -544,7 +635,7 @@ describe("An unfinished move", () => {
           move(east, west, { cancel }),
           "groupMoving",
         );
-        assertMentions(error.message, "finish with --force");
+        assertMentions(error.message, "in another way", "--force");
         await assertFenced(east);
       }
       await move(east, west, { force: true });
@@ -585,6 +676,43 @@ describe("An unfinished move", () => {
       await move(east, west);
       await assertHome(west, north);
     }));
+
+  it("is ended at a recovered cluster only if the destination is declared lost", () =>
+    withClusters(async (east, west, hosts) => {
+      const file = await backUp(east);
+      const north = await recover(hosts, west, "north", 5);
+      await interrupt(east, west, "finish");
+      await withFetch([north], async () => {
+        await failure(
+          move(east, north, { cancel: true, force: true }),
+          "groupMoving",
+        );
+        await north.groups("restore", NAME, file, "--timers=keep");
+        for (
+          const options of [{ force: true }, { cancel: true, lost: ["west"] }]
+        ) {
+          await failure(move(east, north, options), "groupMoving");
+        }
+        await assertFenced(east);
+        await move(east, north, { force: true, lost: ["west"] });
+      });
+      await assertHome(north, east);
+    }, { realIo: true }));
+
+  it("keeps the only copy if a recovery of the source has lost the group's return", () =>
+    withClusters(async (east, west, hosts) => {
+      await interrupt(east, west);
+      const revived = await recover(hosts, east, "east-2", 5);
+      await move(east, west);
+      await move(west, east);
+      await withFetch([revived], async () => {
+        const { code, err } = await moveByCli(revived, west);
+        assertEquals(code, 1);
+        assertMentions(err, "only copy", "--lost=east");
+        assertEquals((await followAdvice(revived, west, err)).err, "");
+      });
+      await assertHome(revived, west);
+    }, { realIo: true }));
 });
 
 describe("A client of a moving tenant", () => {

@@ -77,8 +77,8 @@ describePages("the runbooks for one tenant", {
       balsa restore west.backup --data data/server-4 --deployment west-2 --address 127.0.0.1:9004
       west west-2
       in_west groups restore globex globex.backup
-      ${MOVE} --cancel 2>&1 | grep "use --cancel --force"
-      ${MOVE.replace("acme", "globex")} 2>&1 | grep "finish with --force"`,
+      ${MOVE} --cancel 2>&1 | grep -e "--cancel --lost=west"
+      ${MOVE.replace("acme", "globex")} 2>&1 | grep -e "--force --lost=west"`,
   },
   shared: [
     "Restore earlier data",

@@ -1,14 +1,20 @@
 /**
- * Bugs in the move of a group. The scenario `moves` alone has to find them.
+ * Bugs in the move of a group. The scenario `moves` alone has to find those that
+ * list no test.
  *
  * @module
  */
 import type { Mutant } from "../mutant.ts";
 
 const ENTRIES = "src/catalog/entries.ts";
+const JUDGE = "src/admin/move/judge.ts";
 const MOVES = "src/catalog/moves.ts";
 const MOVER = "src/admin/move/mover.ts";
 const RESTORE = "src/catalog/restore.ts";
+
+const FENCES = "src/recovery/repair/fences.ts";
+const MOVE_TEST = "tests/integration/catalog/group_move_test.ts";
+const REPAIR_TEST = "tests/integration/recovery/repaired_tenants_test.ts";
 
 const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
   {
@@ -28,10 +34,10 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
       find: `await this.#ask("decide", plan)`,
       replace: `await this.#ask("inspect", plan)`,
     }, {
-      file: MOVER,
-      find: `if (verdict === "arrived") {`,
-      replace: `if (verdict === "awaited") return { failure };
-    if (verdict === "arrived") {`,
+      file: JUDGE,
+      find: `const isReturned =`,
+      replace: `if (verdict === "awaited") return undefined;
+  const isReturned =`,
     }, {
       file: MOVER,
       find: `if (arrival.verdict !== "restoring") return arrival;`,
@@ -121,10 +127,50 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
   },
 ];
 
+/** The simulator has neither real URLs nor the repair tool. */
+const TESTED_BUGS: readonly Mutant[] = [
+  {
+    id: "silence-means-lost",
+    hazard: "H80",
+    what: "a move is canceled because its destination cannot be reached",
+    tests: [MOVE_TEST],
+    patches: [{
+      file: JUDGE,
+      find: `if (orders.lost.includes(to)) return;`,
+      replace: `if (orders.force || orders.lost.includes(to)) return;`,
+    }],
+  },
+  {
+    id: "force-trusts-any-cluster",
+    hazard: "H80",
+    what: "a forced move ends on the word of the wrong cluster",
+    tests: [MOVE_TEST],
+    patches: [{
+      file: JUDGE,
+      find: `isOther && verdict === "unknown" ? [plan.to] : [];`,
+      replace: `[] as string[];`,
+    }],
+  },
+  {
+    id: "repair-trusts-a-log-without-holes",
+    hazard: "H80",
+    what: "a repair revives a tenant whose move was in the lost block",
+    tests: [REPAIR_TEST],
+    patches: [{
+      file: FENCES,
+      find: `return !isTruncated && lostFrames === 0;`,
+      replace: `return !isTruncated && lostFrames >= 0;`,
+    }],
+  },
+];
+
 /** All mutants of this file. */
-export const MOVE_BUGS: readonly Mutant[] = BUGS.map((bug) => ({
-  hazard: "H80",
-  scenario: "moves",
-  tests: [],
-  ...bug,
-}));
+export const MOVE_BUGS: readonly Mutant[] = [
+  ...BUGS.map((bug): Mutant => ({
+    hazard: "H80",
+    scenario: "moves",
+    tests: [],
+    ...bug,
+  })),
+  ...TESTED_BUGS,
+];
