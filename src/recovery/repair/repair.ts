@@ -273,7 +273,11 @@ export async function repair(
         const report = `${replacement.kept}.json`;
         outcome = { ...plan, ...replacement, report };
         const json = `${JSON.stringify(outcome, null, 2)}\n`;
-        fs.writeFileSync(report, json, { flag: "wx", flush: true });
+        fs.writeFileSync(report, json, {
+          flag: "wx",
+          flush: true,
+          mode: 0o600,
+        });
         await nodeFileSystem().syncDirectory(dirname(report));
       },
       end,

@@ -1,13 +1,24 @@
 /** Data is not encrypted, so other users must not be able to read or write it. */
 import { assert, assertEquals } from "@std/assert";
-import { chmodSync, readdirSync, statSync } from "node:fs";
+import { chmodSync, readdirSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
+import process from "node:process";
 import { describe, it } from "node:test";
 import { adminApp } from "../../../src/admin/mod.ts";
 import type { Storage } from "../../../src/contracts/storage.ts";
 import { KvMachine } from "../../../src/machines/kv/mod.ts";
 import { startMember } from "../../../src/member/mod.ts";
+import {
+  BackupDirectory,
+  writeBackup,
+} from "../../../src/recovery/backup/backup_directory.ts";
+import { exportSqlite } from "../../../src/recovery/backup/export_sqlite.ts";
 import { fetchBackup } from "../../../src/recovery/backup/fetch_backup.ts";
+import { forceNewCluster } from "../../../src/recovery/force/force_new_cluster.ts";
+import { inspect } from "../../../src/recovery/inspect/inspect.ts";
+import { repair } from "../../../src/recovery/repair/repair.ts";
+import { restore } from "../../../src/recovery/restore/restore.ts";
+import { openDatabase } from "../../../src/sqlite/mod.ts";
 import { openDenoKv } from "../../../storage/kv/deno.ts";
 import { KvStorage } from "../../../storage/kv/kv_storage.ts";
 import { openSqliteKv } from "../../../storage/kv/sqlite.ts";
@@ -57,6 +68,93 @@ describe("Only the owner can access the data and the backup", () => {
       }
     });
   }
+});
+
+describe("Whatever the umask, only the owner can access", () => {
+  /** Runs `create`, and checks everything but the sockets of the locks. */
+  async function checkModes(
+    create: (root: string, check: () => void) => Promise<void>,
+  ) {
+    const root = temporaryDirectory();
+    const check = () => {
+      const paths = readdirSync(root, { recursive: true, encoding: "utf8" });
+      const open = paths.filter((path) => {
+        const stats = statSync(join(root, path), { throwIfNoEntry: false });
+        return stats && !stats.isSocket() && stats.mode & 0o077;
+      });
+      assertEquals(open, []);
+    };
+    const umask = process.umask(0);
+    await create(root, check).finally(() => process.umask(umask));
+    check();
+  }
+
+  const alone = () => ({
+    id: 1,
+    members: ["only:1"],
+    transport: new MemoryNetwork().transport(),
+    log: false as const,
+  });
+
+  for (const [name, createStorage] of Object.entries(STORAGES)) {
+    it(`what a member and the recovery tools create for ${name}`, () =>
+      checkModes(async (root, check) => {
+        const directory = join(root, "a", "data");
+        const storage = createStorage(directory);
+        await using member = await startMember({
+          ...alone(),
+          storage,
+          machine: new KvMachine(),
+        });
+        await member.ready;
+        await member.snapshot();
+        const backups = new BackupDirectory(join(root, "b", "backups"));
+        await backups.write("one", (await member.backup()).chunks());
+        check();
+        await member.stop();
+        const restored = join(root, "c", "data");
+        await restore({
+          file: join(root, "b", "backups", "one"),
+          storage: createStorage(restored),
+          deployment: "restored",
+          id: 2,
+          members: [2, 3].map((id) => ({ id, address: `next:${id}` })),
+        });
+        check();
+        await forceNewCluster({
+          directory: restored,
+          storageId: (await inspect(restored)).storageId,
+          deployment: "forced",
+          id: 4,
+          address: "next:4",
+        });
+        if (!name.includes("log")) return;
+        rmSync(join(directory, "identity"));
+        await repair(directory);
+      }));
+  }
+
+  it("the files of replicated SQLite, and its export", () =>
+    checkModes(async (root, check) => {
+      await using db = await openDatabase({
+        ...alone(),
+        directory: join(root, "data"),
+      });
+      await db.run("CREATE TABLE t (a)");
+      await db.vacuum();
+      const backup = join(root, "backup");
+      await writeBackup((await db.group.backup()).chunks(), backup);
+      const { signal } = new AbortController();
+      const file = join(root, "export.db");
+      await exportSqlite({
+        backup,
+        file,
+        group: undefined,
+        progress: undefined,
+        signal,
+      });
+      check();
+    }));
 });
 
 describe("A directory that every user can write to is a problem", () => {
