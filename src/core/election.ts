@@ -167,7 +167,7 @@ export function handleVoteRequest(
   const lastId = { term: message.lastLogTerm, index: message.lastLogIndex };
   // A restore takes its term from the clock, so a member that was restored late
   // has the highest term, but none of the entries that a leader has appended.
-  const { restoredThrough = 0 } = raft.tracker.conf;
+  const { restoredThrough = -1 } = raft.tracker.conf;
   const isOnlyRestored = message.lastLogIndex <= restoredThrough &&
     raft.log.lastIndex > restoredThrough;
   const grant = canVote && canCompareLogs && !isOnlyRestored &&
