@@ -13,10 +13,13 @@ import { KvMachine } from "@balsa/raft/machines/kv";
 import { MemoryStorage } from "@balsa/raft/testing";
 import { groupOf } from "../../../src/catalog/entries.ts";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
-import { GroupNames } from "../../../src/recovery/groups/group_names.ts";
+import {
+  GroupNames,
+  isIssued,
+} from "../../../src/recovery/groups/group_names.ts";
 import { CommandCodec } from "../../../src/rsm/command_codec.ts";
 import { encodeControlEntry } from "../../../src/rsm/control_entries.ts";
-import { createGroup } from "../../../src/rsm/restore_group.ts";
+import { createGroup, skipEntry } from "../../../src/rsm/restore_group.ts";
 import {
   listEntries,
   readSettled,
@@ -194,6 +197,42 @@ describe("A recovery", () => {
         });
       }
       assertEquals([...stages], ["unclaimed", "active"]);
+    });
+  }
+});
+
+describe("After a recovery by the tools of format 1, a host", () => {
+  const CASES = { create: "bootstrapping", replace: "orphaned" };
+  for (const [operation, stage] of Object.entries(CASES)) {
+    it(`keeps the data of a group that was left ${stage}`, async () => {
+      const { backupFile, directories } = unpack(operation);
+      // The lost entries may have activated or promoted the group.
+      const directory = present(directories[operation === "create" ? 2 : 6]);
+      const group = await withCatalogLog(
+        directory,
+        async (storage, log, all) => {
+          const last = { index: log.lastIndex, term: log.hardState.term };
+          await storage.write([{
+            group: 1,
+            entries: [skipEntry(last, 10 ** 12)],
+          }]);
+          return Math.max(...all.map(({ group }) => group).filter(isIssued));
+        },
+      );
+      await withTenants(
+        smallWal(directory),
+        backupFile,
+        async ({ catalog, host }) => {
+          const list = () =>
+            listEntries(host).filter(({ stage }) => stage !== "active");
+          await until(() => list().every(({ stage }) => stage === "unclaimed"));
+          const name = `number:${group}`;
+          assertEquals(list().map(({ name }) => name), [name]);
+          assertEquals(host.groups().length, 5);
+          assert(await catalog.delete(name));
+          await until(() => !host.groups().includes(group));
+        },
+      );
     });
   }
 });
