@@ -18,7 +18,7 @@ import {
   FIRST_RECOVERY_TERM,
   LAST_RECOVERY_TERM,
   recoveryTerm,
-} from "../rsm/recovery_term.ts";
+} from "../codec/recovery_term.ts";
 import { liftFence, restoreGroup } from "../rsm/restore_group.ts";
 import type { SessionSection } from "../rsm/session_snapshot.ts";
 import { formatBytes } from "../util/format_bytes.ts";

@@ -17,7 +17,7 @@ import {
   type Term,
 } from "../core/types.ts";
 import { encodeControlEntry, isSkipEntry } from "./control_entries.ts";
-import { countSkipped } from "./recovery_term.ts";
+import { countSkipped } from "../codec/recovery_term.ts";
 import {
   readSessions,
   sessionFrames,

@@ -8,7 +8,7 @@ import { MemoryStorage } from "../../storage/memory.ts";
 import { readBackup } from "../codec/backup_set.ts";
 import { deriveClusterId } from "../codec/hash.ts";
 import { EMPTY_CONF, type MemberAddress } from "../core/types.ts";
-import { recoveryTerm } from "../rsm/recovery_term.ts";
+import { recoveryTerm } from "../codec/recovery_term.ts";
 import { liftFence, restoreGroup } from "../rsm/restore_group.ts";
 import { copyBytes } from "../util/bytes.ts";
 import { isObject } from "../util/is_object.ts";

@@ -42,7 +42,7 @@ import {
   countSkipped,
   MAX_SKIP,
   recoveryTerm,
-} from "../../rsm/recovery_term.ts";
+} from "../../codec/recovery_term.ts";
 import { skipEntry } from "../../rsm/restore_group.ts";
 import { describeGroups, type NamedGroup } from "../../util/describe_groups.ts";
 import {

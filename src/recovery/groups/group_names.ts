@@ -24,7 +24,7 @@ import type { Entry, GroupId } from "../../core/types.ts";
 import { KvMachine } from "../../machines/kv/machine.ts";
 import { CommandCodec, decodeEntry } from "../../rsm/command_codec.ts";
 import { MachineRunner } from "../../rsm/machine_runner.ts";
-import { MIN_SKIP } from "../../rsm/recovery_term.ts";
+import { MIN_SKIP } from "../../codec/recovery_term.ts";
 import {
   readSessions,
   type SessionSection,

@@ -23,7 +23,7 @@ import type {
   LogIndex,
   MemberId,
 } from "../../core/types.ts";
-import { countSkipped, recoveryTerm } from "../../rsm/recovery_term.ts";
+import { countSkipped, recoveryTerm } from "../../codec/recovery_term.ts";
 import { skipEntry } from "../../rsm/restore_group.ts";
 import { type GroupTrace, withConf } from "../inspect/check_segment.ts";
 import {

@@ -41,7 +41,7 @@ import type {
 } from "../../core/types.ts";
 import { EMPTY_CONF } from "../../core/types.ts";
 import { STORAGE } from "../../codec/storage_option.ts";
-import { MAX_SKIP, recoveryTerm } from "../../rsm/recovery_term.ts";
+import { MAX_SKIP, recoveryTerm } from "../../codec/recovery_term.ts";
 import { liftFence, restoreGroup } from "../../rsm/restore_group.ts";
 import { readSessions } from "../../rsm/session_snapshot.ts";
 import { type ProgressListener, usedMemberIds } from "../groups/copy_group.ts";

@@ -14,7 +14,7 @@ import {
 import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
 import type { OpenedStorage, Storage } from "../../contracts/storage.ts";
 import type { GroupId } from "../../core/types.ts";
-import { MAX_SKIP } from "../../rsm/recovery_term.ts";
+import { MAX_SKIP } from "../../codec/recovery_term.ts";
 import {
   openTarget,
   readRecovery,

@@ -5,7 +5,7 @@ import { RaftError } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { deletion, Entries } from "../../../src/catalog/entries.ts";
 import { LocalGroup } from "../../../src/host/local_group.ts";
-import { MIN_SKIP } from "../../../src/rsm/recovery_term.ts";
+import { MIN_SKIP } from "../../../src/codec/recovery_term.ts";
 import { skipEntry } from "../../../src/rsm/restore_group.ts";
 import { present } from "../../support/present.ts";
 import { until } from "../../support/waiting.ts";

@@ -11,7 +11,7 @@ import type { EntryId } from "../../../core/types.ts";
 import {
   FIRST_RECOVERY_TERM,
   NUMBERS_PER_TERM,
-} from "../../../rsm/recovery_term.ts";
+} from "../../../codec/recovery_term.ts";
 import { encodeKey } from "../store/keys.ts";
 import { META, readRow, type Tables } from "../store/store.ts";
 

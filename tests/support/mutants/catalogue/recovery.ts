@@ -33,9 +33,9 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     id: "recovery-ignores-the-clock",
     hazard: "–",
     what: "two restores of one backup hand out the same numbers",
-    tests: ["tests/unit/rsm/recovery_term_test.ts"],
+    tests: ["tests/unit/codec/recovery_term_test.ts"],
     patches: [{
-      file: "src/rsm/recovery_term.ts",
+      file: "src/codec/recovery_term.ts",
       find: `isUsable ? now :`,
       replace: `isUsable ? last + FALLBACK_TERMS :`,
     }],

@@ -35,7 +35,7 @@ import {
 import { prepareRestore } from "../../../../../src/recovery/restore/restore.ts";
 import { ToolError } from "../../../../../src/recovery/tool_error.ts";
 import { MachineRunner } from "../../../../../src/rsm/machine_runner.ts";
-import { MIN_SKIP } from "../../../../../src/rsm/recovery_term.ts";
+import { MIN_SKIP } from "../../../../../src/codec/recovery_term.ts";
 import type { SimRandom } from "../../../../../src/simulator/base/prng.ts";
 import { NUMBER_PREFIX } from "../../../../../src/util/group_selector.ts";
 import { present } from "../../../present.ts";

@@ -7,7 +7,7 @@ import {
   LAST_RECOVERY_TERM,
   MIN_SKIP,
   recoveryTerm,
-} from "../../../src/rsm/recovery_term.ts";
+} from "../../../src/codec/recovery_term.ts";
 
 const NOW = Date.UTC(2030, 0);
 const SEED = { seed: 1 };

@@ -11,7 +11,7 @@
  *
  * @module
  */
-import { hashInteger } from "../codec/hash.ts";
+import { hashInteger } from "./hash.ts";
 import type { Term } from "../core/types.ts";
 
 /** Makes numbers follow the Unix time in microseconds, a safe integer until 2255. */
