@@ -173,7 +173,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     }],
   },
   {
-    id: "format-1-live-group-has-ended",
+    id: "first-format-live-group-has-ended",
     hazard,
     what: "a host takes a listed group of format 1 for one that has ended",
     tests: FORMAT_1_TESTS,
@@ -184,7 +184,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     }],
   },
   {
-    id: "format-1-deletion-is-forgotten",
+    id: "first-format-deletion-is-forgotten",
     hazard,
     what: "a recovery brings back a group that format 1 has deleted",
     tests: FORMAT_1_TESTS,
@@ -195,7 +195,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     }],
   },
   {
-    id: "format-1-group-never-served",
+    id: "first-format-group-never-served",
     hazard,
     what: "a recovery drops an unlisted group of format 1, which has no name",
     tests: FORMAT_1_TESTS,
