@@ -5,7 +5,6 @@
  *
  * @module
  */
-import { CATALOG_GROUP, moveOf } from "../../catalog/entries.ts";
 import type { Entry, GroupId } from "../../core/types.ts";
 import { decodeEntry } from "../../rsm/command_codec.ts";
 import { encodeControlEntry, isSkipEntry } from "../../rsm/control_entries.ts";
@@ -44,15 +43,15 @@ export async function planFences(
 ): Promise<{ doubted: GroupId[]; ended: GroupId[] }> {
   const [doubted, ended]: [GroupId[], GroupId[]] = [[], []];
   const catalog = losses.find(({ source }) =>
-    source.stored.group === CATALOG_GROUP
+    names.isCatalog(source.stored.group)
   );
-  if (!catalog || !names.isCatalog(CATALOG_GROUP)) return { doubted, ended };
+  if (catalog === undefined) return { doubted, ended };
   for (const loss of losses) {
     const { group } = loss.source.stored;
     if (!isIssued(group) || names.isStray(group)) continue;
     const entry = names.entryOf(group);
     if (entry?.stage === "unclaimed") continue;
-    if (entry === undefined || moveOf(entry)) ended.push(group);
+    if (entry?.stage !== "active" || entry.move) ended.push(group);
     else if (await mayHaveEnded(loss, catalog)) doubted.push(group);
   }
   return { doubted, ended };
@@ -96,9 +95,11 @@ export async function endsWithRepairFence(
 ): Promise<boolean> {
   const from = stored.lastIndex - 1;
   if (!isIssued(stored.group) || from <= stored.snapshot.index) return false;
-  const [skip, fence] = await Array.fromAsync(
-    streamEntries(storage, stored, { from }),
-  );
+  const entries = [];
+  for await (const entry of streamEntries(storage, stored, { from })) {
+    entries.push(entry);
+  }
+  const [skip, fence] = entries;
   return skip?.type === "command" && isSkipEntry(skip.data) &&
     fence?.type === "command" && isSameBytes(fence.data, FENCE);
 }
