@@ -9,7 +9,7 @@
  *
  * @module
  */
-import { toBase64 } from "../util/bytes.ts";
+import { fromBase64, toBase64 } from "../util/bytes.ts";
 import { isInstance, isPlainObject } from "../util/realm.ts";
 import { MAX_DEPTH, tooDeepError } from "./cbor_writer.ts";
 
@@ -133,10 +133,7 @@ function parseTag(tag: string, content: unknown, limits: Limits): unknown {
     }
     if (tag === "$number" && NUMBER.test(content)) return Number(content);
     if (tag === "$date") return parseDate(content);
-    if (tag === "$bytes") {
-      const text = atob(content);
-      return new Uint8Array(text.length).map((_, at) => text.charCodeAt(at));
-    }
+    if (tag === "$bytes") return fromBase64(content);
   }
   throw new TypeError(`Found a malformed ${tag}`);
 }

@@ -13,7 +13,7 @@
 import { HashPair } from "../../../codec/hash.ts";
 import { seal, unseal } from "../../../codec/seal.ts";
 import { HandlerError } from "../../../contracts/named_calls.ts";
-import { toBase64 } from "../../../util/bytes.ts";
+import { fromBase64, toBase64 } from "../../../util/bytes.ts";
 import { MAX_KEY_LENGTH } from "../store/keys.ts";
 
 /**
@@ -52,9 +52,7 @@ export function decryptPosition(
 ): string | undefined {
   if (!isPlausible(position) || position.length % 4 === 1) return undefined;
   if (!/^[\w-]+$/.test(position)) return undefined;
-  const text = atob(position.replaceAll("-", "+").replaceAll("_", "/"));
-  const sealed = new Uint8Array(text.length);
-  for (let at = 0; at < text.length; at++) sealed[at] = text.charCodeAt(at);
+  const sealed = fromBase64(position.replaceAll("-", "+").replaceAll("_", "/"));
   // The last character has spare bits, which decoding ignores.
   if (toBase64Url(sealed) !== position) return undefined;
   const padded = unseal(secret, UTF8.encode(JSON.stringify(scope)), sealed);
