@@ -20,7 +20,7 @@ export interface AccessTokens {
 }
 
 /** Who may send a request. */
-export type AccessRole = "client" | "admin";
+type AccessRole = "client" | "admin";
 
 /** Leaves room for the longest token. Longer headers are refused unread. */
 const MAX_AUTHORIZATION_LENGTH = 1_024;

@@ -207,7 +207,7 @@ export class Tombstones {
   }
 
   /** @throws {RaftError} `unsupportedFormat`. */
-  requireNoSkippedRelease(release: number = MINOR_RELEASE): void {
+  refuseLongRollback(release: number = MINOR_RELEASE): void {
     refuseLongRollback(this.#release, release);
   }
 

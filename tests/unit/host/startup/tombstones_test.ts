@@ -48,11 +48,11 @@ describe("Tombstones", () => {
     const storage = await openStorage();
     for (const release of [1, 2, 3, 2, 1, 9]) {
       const before = await load(storage);
-      before.requireNoSkippedRelease(release);
+      before.refuseLongRollback(release);
       await before.recordRelease(release);
       const after = await load(storage);
-      after.requireNoSkippedRelease(release + 2);
-      const skipBack = () => after.requireNoSkippedRelease(release - 2);
+      after.refuseLongRollback(release + 2);
+      const skipBack = () => after.refuseLongRollback(release - 2);
       assertEquals(assertThrows(skipBack, RaftError).code, "unsupportedFormat");
     }
   });
@@ -95,7 +95,7 @@ describe("Tombstones", () => {
     const length = stored?.lastIndex ?? 0;
     assert(length < 1_100, `${length} entries for 3`);
     const again = await load(storage);
-    assertThrows(() => again.requireNoSkippedRelease(3), RaftError);
+    assertThrows(() => again.refuseLongRollback(3), RaftError);
     assert(again.has(7, 2) && again.has(7, 4) && again.has(10, 1));
     assert(!again.has(8, 5_999) && !again.has(9, 5_999));
   });
