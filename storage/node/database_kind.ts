@@ -2,9 +2,9 @@
  * Recognizes the files of the built-in key-value engines, so that a backend
  * never starts empty next to another backend's data.
  *
- * This module opens a database file only through SQLite. Closing any other descriptor of the
- * file releases this process's POSIX locks on it, which lets another program
- * delete the journal.
+ * This module opens a database file only through SQLite. Closing any other
+ * descriptor of the file releases this process's POSIX locks on it, which lets
+ * another program delete the journal.
  *
  * @module
  */

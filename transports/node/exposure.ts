@@ -41,7 +41,7 @@ export function resolveLocalOptions(options: PortOptions): LinkConfig {
 }
 
 /**
- * Checks the address of a transport without a secret and without TLS. The
+ * Checks the address of a transport without `secret` and `tls`. The
  * transports of this library do this when they start.
  *
  * @param address Address to listen on, as `host:port`.
