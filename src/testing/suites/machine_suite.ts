@@ -41,8 +41,8 @@ type AnyOptions = MachineSuiteOptions<unknown, unknown, unknown, unknown>;
 /** Maximum length of a snapshot's chunk in bytes. */
 const MAX_CHUNK_BYTES = 1024 * 1024;
 
-/** The first argument of `skipRevisions`. */
-const SKIP_COUNT = 1_000_000;
+/** The first argument of `skipRevisions`, as large as in a first recovery. */
+const SKIP_COUNT = 1_800_000_000_000_000;
 
 /**
  * Returns test cases for your own state machine. They check the contract in

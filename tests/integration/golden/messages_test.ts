@@ -12,6 +12,7 @@ import {
   parseHostRecord,
 } from "../../../src/codec/host_records.ts";
 import { toHex } from "../../../src/util/bytes.ts";
+import { GUARDED_BOOTSTRAP } from "../../../src/host/initial_members.ts";
 import { withPeer } from "../../support/golden/peer.ts";
 import { MEMBER } from "../../support/golden/sample.ts";
 
@@ -32,7 +33,8 @@ describe("A host responds to the requests of 0.1.0", () => {
   it("for a join", () =>
     withPeer(async (host, ask) => {
       const machine = new KvMachine();
-      const group = await host.startGroup({ ...MEMBER, group: 1, machine });
+      const options = { ...MEMBER, ...GUARDED_BOOTSTRAP, group: 1, machine };
+      const group = await host.startGroup(options);
       await group.propose({ type: "delete", key: "a" });
       const { clusterId, version } = group.status().conf;
       assertEquals(await ask("balsa.probe", 1), {
