@@ -9,6 +9,7 @@
  *
  * Only deleting or redefining the property bypasses a trap. That destroys the
  * trap, even if the handler restores the value, so it is detected in the end.
+ * Sealing the row jams the trap, which counts as a bypass once the setter runs.
  *
  * @module
  */
@@ -38,6 +39,7 @@ export class EditDetector<Row extends HeldRow> {
   /** The getter of each trap whose setter has not run. */
   readonly #traps = new Map<Row, () => unknown>();
   #lookupCount = 0;
+  #isJammed = false;
 
   constructor(name: string, at: number, mayTrap: boolean) {
     this.name = name;
@@ -70,7 +72,7 @@ export class EditDetector<Row extends HeldRow> {
 
   /** Removes all traps. Returns false if the handler has bypassed one. */
   release(): boolean {
-    let isIntact = true;
+    let isIntact = !this.#isJammed;
     for (const [{ row }, get] of this.#traps) {
       if (Object.getOwnPropertyDescriptor(row, this.name)?.get === get) {
         // This fails if the handler has frozen the row, which is harmless.
@@ -92,11 +94,15 @@ export class EditDetector<Row extends HeldRow> {
     if (!configurable || !writable) return !configurable && !writable;
     const get = () => value;
     const spring = () => this.#traps.delete(held) && this.add(held);
+    const jam = () => {
+      this.#isJammed = true;
+      throw new TypeError(`Cannot assign to ${name}: the row is sealed`);
+    };
     Object.defineProperty(row, name, {
       get,
       // The receiver may be another object, which inherits from the row.
       set(this: object, next: unknown) {
-        Object.defineProperty(this, name, asData(next));
+        if (!Reflect.defineProperty(this, name, asData(next))) jam();
         if (Object.getOwnPropertyDescriptor(row, name)?.get !== get) spring();
       },
     });

@@ -204,6 +204,19 @@ describe("An index lookup", () => {
     });
   });
 
+  it("lets a handler edit a row that it seals later, but not one that it freezes", () => {
+    const editAfter = (lock: (row: Row) => void) =>
+      run(startWith(1), (rows) => {
+        const row = present(rows.get(0));
+        lookUpOften(rows);
+        lock(row);
+        const isSet = Reflect.set(row, "size", 9);
+        return [isSet, rows.index("bySize").count({ prefix: [9] })];
+      });
+    assert.deepEqual(editAfter(Object.seal), [true, 1]);
+    assert.deepEqual(editAfter(Object.freeze), [false, 0]);
+  });
+
   it("leaves the handler's objects as they were", () => {
     for (const isThrowing of [false, true]) {
       const row = rowOf(1);
