@@ -5,6 +5,7 @@
  */
 import { unshare } from "../../../codec/unshare.ts";
 import { isObject } from "../../../util/is_object.ts";
+import { isSame } from "../../../util/is_same.ts";
 import { isInstance, isPlainObject } from "../../../util/realm.ts";
 
 /** Each probe parses the whole input. Further properties count as dropped. */
@@ -46,6 +47,29 @@ export function findDroppedProperty(
     owner[name] = value;
   }
   return undefined;
+}
+
+/**
+ * Returns the paths of the properties that a schema drops. The list is empty if
+ * the schema refuses the input, or may consume one of them.
+ *
+ * @param output What the schema has returned for this input, if that is known.
+ */
+export function listDropped(
+  parse: (input: unknown) => unknown,
+  given: unknown,
+  output?: unknown,
+): string[] {
+  try {
+    output ??= parse(unshare(given));
+    if (listAbsent(given, output, "").next().done) return [];
+    const input = unshare(given);
+    const absent = [...listAbsent(input, output, "")];
+    for (const { name, owner } of absent) owner[name] = NaN;
+    return isSame(parse(input), output) ? absent.map(({ path }) => path) : [];
+  } catch {
+    return [];
+  }
 }
 
 /** Yields the properties of `input` that `output` lacks, outer ones first. */

@@ -11,7 +11,7 @@
  */
 import { isObject } from "../../../util/is_object.ts";
 import { encodeKey } from "../store/keys.ts";
-import { findDroppedProperty } from "./dropped_properties.ts";
+import { findDroppedProperty, listDropped } from "./dropped_properties.ts";
 import { fingerprint, idOfRelease } from "./fingerprint.ts";
 import type { Rows } from "./transaction.ts";
 
@@ -35,10 +35,16 @@ interface InputParser {
   readonly parse: (input: unknown) => unknown;
 }
 
-interface StampedInput {
+/** What a timer records about the schema that has accepted its input. */
+export interface TimerStamp {
+  readonly stamp?: string | undefined;
+  /** A hash of the paths that this schema drops too, as from a whole row. */
+  readonly dropped?: string | undefined;
+}
+
+interface StampedInput extends TimerStamp {
   readonly name: string;
   readonly input?: unknown;
-  readonly stamp?: string | undefined;
 }
 
 /** @param release The fingerprint of the release. */
@@ -64,6 +70,21 @@ export function stampInput(
   return isObject(input) ? release.stamps().get(name) : undefined;
 }
 
+/** @param output The parsed input, if it is at hand. */
+export function stampTimer(
+  release: InputSchemas,
+  name: string,
+  input: unknown,
+  output?: unknown,
+): TimerStamp {
+  const stamp = stampInput(release, name, input);
+  const parser = findParser(release, name);
+  if (stamp === undefined || parser === undefined) return {};
+  const paths = listDropped(parser.parse, input, output);
+  if (paths.length === 0) return { stamp };
+  return { stamp, dropped: idOfRelease(fingerprint(paths.sort())) };
+}
+
 /** Returns a stamp that no leader takes for that of an older release. */
 export function withoutRelease(stamp: string): string {
   return stamp.slice(0, SCHEMA_LENGTH);
@@ -86,7 +107,7 @@ export function extendOrder(meta: Rows, fingerprints: readonly string[]): void {
 export function findNewProperty(
   release: InputSchemas,
   meta: () => Rows,
-  { input, name, stamp }: StampedInput,
+  { dropped, input, name, stamp }: StampedInput,
   kind: "call" | "timer",
 ): string | undefined {
   if (stamp === undefined) return undefined;
@@ -97,9 +118,18 @@ export function findNewProperty(
   const isOlder = position < 0
     ? kind === "timer"
     : position < order.indexOf(own.slice(SCHEMA_LENGTH));
-  const parser = release.commands.get(name) ?? release.tasks.get(name);
+  const parser = findParser(release, name);
   if (isOlder || parser === undefined) return undefined;
-  return findDroppedProperty(parser.parse, input);
+  const dropsSame = dropped !== undefined &&
+    dropped === stampTimer(release, name, input).dropped;
+  return dropsSame ? undefined : findDroppedProperty(parser.parse, input);
+}
+
+function findParser(
+  { commands, tasks }: InputSchemas,
+  name: string,
+): InputParser | undefined {
+  return commands.get(name) ?? tasks.get(name);
 }
 
 function readOrder(meta: Rows): string[] {

@@ -6,6 +6,7 @@
  * @module
  */
 import type { Term } from "../../../core/types.ts";
+import type { TimerStamp } from "../state/input_stamps.ts";
 import type { Rows, StoreTransaction } from "../state/transaction.ts";
 import type { Index } from "../store/indexes.ts";
 import { decodeKey, encodeKey, toBounds } from "../store/keys.ts";
@@ -60,15 +61,13 @@ export interface TimerRow {
 }
 
 /** What later releases and restored copies need to know about a timer's creation. */
-interface Origin {
+interface Origin extends TimerStamp {
   /** The history ID at that time, unless it was the group's first. */
   readonly history?: string;
   /** The command that expects the result of this task. */
   readonly report?: string | undefined;
   /** True for a report whose input even the creating release rejected. */
   readonly wasInvalid?: true | undefined;
-  /** See `input_stamps.ts`. */
-  readonly stamp?: string | undefined;
 }
 
 /** A timer's row, joined with the side tables. */

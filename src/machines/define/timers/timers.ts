@@ -21,7 +21,7 @@ import type { Term } from "../../../core/types.ts";
 import {
   findNewProperty,
   type InputSchemas,
-  stampInput,
+  stampTimer,
 } from "../state/input_stamps.ts";
 import { isOverLimit } from "../state/work_budget.ts";
 import { isPremature } from "./rewind.ts";
@@ -212,8 +212,8 @@ export class Timers {
       this.#finish(timer);
       if (report === undefined) return;
       const input = result && decodeOwnCbor(result);
-      const stamp = stampInput(this.#release, report, input);
-      const origin = { stamp, wasInvalid: fault === "report" || undefined };
+      const stamp = stampTimer(this.#release, report, input);
+      const origin = { ...stamp, wasInvalid: fault === "report" || undefined };
       const times = { now: this.#now, dueAt: this.#now };
       this.#table.add(times, [term, callId, 0], report, input, origin);
     } else if (fault === "input") {
@@ -257,7 +257,7 @@ export class Timers {
   }
 
   #findNewProperty({ input, name, origin }: Timer): string | undefined {
-    const stamped = { input, name, stamp: origin?.stamp };
+    const stamped = { ...origin, input, name };
     const meta = () => this.#table.meta;
     const path = findNewProperty(this.#release, meta, stamped, "timer");
     return path === undefined

@@ -263,8 +263,8 @@ export const TABLES: readonly Mutant[] = [
     tests: PROPERTY_TESTS,
     patches: [{
       file: `${DEFINE}/timers/timers.ts`,
-      find: `stamp: origin?.stamp`,
-      replace: `stamp: undefined`,
+      find: `{ ...origin, input, name }`,
+      replace: `{ input, name }`,
     }],
   },
   {

@@ -170,6 +170,22 @@ describe("a timer, task or report", () => {
       assertEquals(await queries.saved(), [PLAIN, PRIVATE]);
     });
 
+    it(`runs ${name} after a rollback if both releases drop a property`, async () => {
+      const renamed = LINK.extend({ secret: z.unknown().optional() })
+        .extend(PRIVATE_LINK.shape)
+        .transform(({ secret, ...link }) => ({ isPrivate: secret, ...link }));
+      await using cluster = await startMixed(WITHOUT, release(renamed));
+      work(cluster.member(1));
+      const { commands, queries } = cluster.member(2);
+      await cluster.lead(2);
+      for (const it of [PLAIN, PRIVATE, { ...PLAIN, secret: true }]) {
+        await commands.later([name, { ...it, owner: { name: "ada" } }]);
+      }
+      await cluster.lead(1);
+      await cluster.advance(65_000);
+      assertEquals(await queries.saved(), [PLAIN]);
+    });
+
     it(`runs ${name} without a property that the new release has removed`, async () => {
       await using cluster = await startMixed(WITH, WITHOUT);
       work(cluster.member(2));
