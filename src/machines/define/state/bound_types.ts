@@ -17,7 +17,7 @@ import { findTags, type SchemaPlace, type Tag, tagOf } from "./schema_tags.ts";
 const NAMES = { n: "a number", s: "a string", t: "an array" } as const;
 /** Text that a URL or JSON has made of a number, a date or a tuple. */
 const CONVERTED =
-  /^(?:-?(?:\d*\.?\d+(?:e[+-]?\d+)?|Infinity)$|\d{4}-\d\d-\d\d|\[.*\]$)/;
+  /^(?:-?(?:(?:\d+(?:\.\d+)?|\.\d+)(?:e[+-]?\d+)?|Infinity)$|\d{4}-\d\d-\d\d|\[.*\]$)/;
 
 /**
  * Without a schema, a table may mix types, and may have lost all keys of one. So a

@@ -73,7 +73,8 @@ async function start(
   const filter = await Filter.open(address, listen);
   const member = await startReal(id, addresses, {
     storage: new MemoryStorage(),
-    transport: new TcpTransport({ listen }),
+    // The filter reads the hello.
+    transport: new TcpTransport({ insecure: true, listen }),
     tuning: { tickMs: 50 },
   });
   return { ...member, address, filter };

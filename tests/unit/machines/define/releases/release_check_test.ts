@@ -286,7 +286,10 @@ describe("the check of a release", () => {
       z3.lazy(() => inner),
       { type: "lazy", getter: () => inner },
     ]);
-    assertEquals(new Set(schemas.map(fingerprint)).size, schemas.length);
+    assertEquals(
+      new Set(schemas.map((it) => fingerprint(it))).size,
+      schemas.length,
+    );
   });
 
   it("tells schemas apart, whether or not they have been used", () => {
@@ -306,8 +309,11 @@ describe("the check of a release", () => {
     };
     const used = create();
     for (const schema of used) schema.safeParse({});
-    assertEquals(used.map(fingerprint), create().map(fingerprint));
-    assertEquals(new Set(used.map(fingerprint)).size, used.length);
+    assertEquals(
+      used.map((it) => fingerprint(it)),
+      create().map((it) => fingerprint(it)),
+    );
+    assertEquals(new Set(used.map((it) => fingerprint(it))).size, used.length);
   });
 });
 
