@@ -5,6 +5,11 @@
  *
  * @module
  */
+import {
+  countSkipped,
+  FIRST_RECOVERY_TERM,
+  MIN_SKIP,
+} from "../../codec/recovery_term.ts";
 import type { Entry, GroupId } from "../../core/types.ts";
 import { decodeEntry } from "../../rsm/command_codec.ts";
 import { encodeControlEntry, isSkipEntry } from "../../rsm/control_entries.ts";
@@ -58,12 +63,24 @@ export async function planFences(
 }
 
 async function mayHaveEnded(own: LogLoss, catalog: LogLoss): Promise<boolean> {
+  if (!isComplete(own) && lacksRecovery(own.source)) return true;
   if (isComplete(catalog)) return false;
   // An only member writes the second record after it has flushed the first.
   const isOneLost = catalog.isOnlyMember && !catalog.isTruncated &&
     catalog.lostFrames === 1;
   if (own.isTruncated || own.lostFrames > 0 && !isOneLost) return true;
   return await isFenced(own.source);
+}
+
+/**
+ * Returns true if a group's term shows a recovery that its log does not. That may
+ * have been a repair, whose fence the catalog knows nothing about.
+ */
+function lacksRecovery({ stored }: GroupSource): boolean {
+  const lastTerm = stored.termRuns.at(-1)?.term ?? stored.prevTerm;
+  const { term } = stored.hardState;
+  return term >= FIRST_RECOVERY_TERM &&
+    countSkipped(lastTerm, term) >= MIN_SKIP;
 }
 
 async function isFenced({ storage, stored }: GroupSource): Promise<boolean> {

@@ -16,6 +16,7 @@ import { findCatalog } from "../../../src/catalog/host_catalog.ts";
 import { forceNewCluster } from "../../../src/recovery/force/force_new_cluster.ts";
 import { planRepair, repair } from "../../../src/recovery/repair/repair.ts";
 import { ToolError } from "../../../src/recovery/tool_error.ts";
+import { encodeControlEntry } from "../../../src/rsm/control_entries.ts";
 import {
   has,
   type KvGroup,
@@ -234,6 +235,30 @@ describe("A repair of a catalog's host", () => {
       });
     });
   }
+
+  it("keeps the fence of an earlier repair, if that is what is lost", async () => {
+    const directory = await writeMove();
+    erase(directory, "before", "after");
+    const { fencedGroups } = await repair(directory);
+    await withHost(
+      onDisk(directory),
+      ({ catalog }) => put(catalog.member, "end"),
+    );
+    const fence = encodeControlEntry({ type: "fence", fence: "move" });
+    edit(join(directory, present(segmentsOf(directory)[0])), (bytes) => {
+      for (const _ of fencedGroups) {
+        const at = bytes.indexOf(fence);
+        bytes.fill(0, at, at + fence.length);
+      }
+    });
+    const plan = await repair(directory);
+    assert(plan.completeGroups.includes(1));
+    assertEquals(plan.fencedGroups, fencedGroups);
+    await withHost(onDisk(directory), async ({ catalog }) => {
+      assertEquals(await accepts(catalog.get("gone")), false);
+      assert(await accepts(catalog.get("busy")));
+    });
+  });
 
   it("fences nothing if the catalog's log is complete", async () => {
     const directory = await writeMove(({ catalog }) =>

@@ -162,6 +162,17 @@ const TESTED_BUGS: readonly Mutant[] = [
       replace: `return !isTruncated && lostFrames >= 0;`,
     }],
   },
+  {
+    id: "repair-drops-an-earlier-fence",
+    hazard: "H80",
+    what: "a second repair revives a tenant that the first one has fenced",
+    tests: [REPAIR_TEST],
+    patches: [{
+      file: FENCES,
+      find: `countSkipped(lastTerm, term) >= MIN_SKIP;`,
+      replace: `countSkipped(lastTerm, term) < -MIN_SKIP;`,
+    }],
+  },
 ];
 
 /** All mutants of this file. */
