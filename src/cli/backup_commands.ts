@@ -135,8 +135,9 @@ export async function runGroupRestore(call: Invocation): Promise<CliExitCode> {
   const group = await showProgress(io, describe, untilInterrupted(send)).catch(
     (error) => {
       const isRefused = error instanceof ResponseError &&
-        REFUSAL_STATUSES.includes(error.status) &&
-        error.code !== "noSuchUpload";
+        (error.code === "groupMoving" && !error.isOutcomeUnknown ||
+          REFUSAL_STATUSES.includes(error.status) &&
+            error.code !== "noSuchUpload");
       if (isRefused || offset + MAX_PART_BYTES < bytes) throw error;
       throw new ExitError(
         EXIT.failed,

@@ -11,6 +11,7 @@ import {
   put,
   withHosts,
 } from "../../support/catalog/hosts.ts";
+import { holdMove } from "../../support/catalog/moves.ts";
 import { operate } from "../../support/cli/operator.ts";
 import { balsa, withServer } from "../../support/cli/run.ts";
 import { RecordingLogger } from "../../support/logger.ts";
@@ -83,6 +84,19 @@ describe("balsa groups backup and restore", () => {
       );
       assert(await has(catalog.get(NAME), "z"));
     }));
+
+  it("offer no retry if the group to replace is fenced", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog, host } = await hosts.start(1);
+      await catalog.create("a");
+      const file = join(temporaryDirectory(), "backup");
+      await operate(catalog, "groups", "backup", "a", file);
+      await holdMove(host, "a");
+      const args = ["groups", "restore", "a", file, "--replace"];
+      const text = await operate(catalog, ...args);
+      assertMentions(text, "moving");
+      assert(!text.includes("--idempotency-key"), text);
+    }, { realIo: true }));
 
   it("print the key for a retry if the outcome is unknown", async () => {
     const file = join(temporaryDirectory(), "backup");
