@@ -91,6 +91,7 @@ describe("a group of Durable Objects with nodejs_compat", () => {
     await using server = await startMember({
       ...{ address, deployment, directory, transport },
       members: [address],
+      join: true,
       machine: newStore(),
       log: false,
     });
