@@ -8,6 +8,7 @@ import { scaled } from "../../../support/effort.ts";
 import { Journal } from "../../../support/host/machines.ts";
 import {
   addressOf,
+  followerOf,
   INITIAL_MEMBERS,
   lines,
   memberAt,
@@ -20,6 +21,7 @@ import {
   write,
 } from "../../../support/host/world.ts";
 import { assertMentions } from "../../../support/messages.ts";
+import { present } from "../../../support/present.ts";
 import { Random } from "../../../support/random.ts";
 
 /** Member 3 is down, 1 and 2 commit, and 2 returns on an old copy. */
@@ -197,6 +199,52 @@ describe("a member whose committed entries the leader lacks (H145)", () => {
       for (const state of await world.value(Promise.all(reads))) {
         assertEquals(state, ["shared", ...lines("new", 100, 100), "last"]);
       }
+    }));
+
+  it("stops the other side instead, if the intact member wins the election", () =>
+    withWorld(3, async (world) => {
+      const story = { ...BASE, firstLeader: 3, newCount: 0 };
+      const { intact, others } = await play(world, story);
+      const [one] = intact as [TestGroup];
+      const leader = present(
+        others.find((member) => member.status().role === "leader"),
+      );
+      const other = followerOf(others, leader);
+      await world.crash(leader.id);
+      const logs = [await logOf(world, 1), await logOf(world, other.id)];
+      const reads = [watch(one.read(null)), watch(other.read(null))];
+      await world.advance(10_000);
+      assertEquals(other.status().stopped?.code, "logConflict");
+      assertEquals(await logOf(world, other.id), logs[1]);
+      assertEquals(one.status().stopped, null);
+      assert(one.status().lastIndex > present(logs[0]?.lastIndex));
+      assertEquals(reads.filter((read) => read().type === "resolved"), []);
+    }));
+
+  it("stops if it is a witness, and leaves the others serving", () =>
+    withWorld(3, async (world) => {
+      const witness = { address: addressOf(1), role: "witness" } as const;
+      const options = { members: [witness, addressOf(2), addressOf(3)] };
+      const first = await world.group(options);
+      const [one, two] = first as [TestGroup, TestGroup];
+      await write(world, await lead(world, first, 2), ["shared"]);
+      await world.advance(500);
+      const rollBack = world.disk(2).copy();
+      await world.crash(3);
+      await write(world, two, lines("lost", 20));
+      await world.advance(500);
+      world.network.drop = ({ from, to }) => [from, to].includes(addressOf(1));
+      await world.crash(2);
+      rollBack();
+      const others = [
+        await world.restart(2, new Journal(), options),
+        await world.restart(3, new Journal(), options),
+      ];
+      await write(world, await world.leader(others), ["new"]);
+      world.network.drop = () => false;
+      await world.advance(5_000);
+      assertEquals(one.status().stopped?.code, "logConflict");
+      await write(world, await world.leader(others), ["later"]);
     }));
 
   it("can become a new cluster that has the lost writes", () =>
