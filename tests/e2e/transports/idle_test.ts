@@ -19,6 +19,7 @@ it("the TCP transport needs less than 32 KiB for a connection without a handshak
   const address = await freeAddress();
   const deployment = "d";
   const transport = new TcpTransport({
+    insecure: true,
     tuning: { maxHalfOpen: CONNECTIONS + 1 },
   });
   const target = new Host(transport, { deployment, address });
