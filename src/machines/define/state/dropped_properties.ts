@@ -10,6 +10,8 @@ import { isInstance, isPlainObject } from "../../../util/realm.ts";
 
 /** Each probe parses the whole input. Further properties count as dropped. */
 const MAX_PROBES = 64;
+/** Paths repeat their prefixes, so their total length can be quadratic. */
+const MAX_LISTED_CHARACTERS = 250_000;
 
 interface Property {
   readonly owner: Record<string, unknown>;
@@ -51,7 +53,8 @@ export function findDroppedProperty(
 
 /**
  * Returns the paths of the properties that a schema drops. The list is empty if
- * the schema refuses the input, or may consume one of them.
+ * it would be too long, or if the schema refuses the input or may consume one of
+ * them.
  *
  * @param output What the schema has returned for this input, if that is known.
  */
@@ -62,11 +65,18 @@ export function listDropped(
 ): string[] {
   try {
     output ??= parse(unshare(given));
-    if (listAbsent(given, output, "").next().done) return [];
-    const input = unshare(given);
-    const absent = [...listAbsent(input, output, "")];
-    for (const { name, owner } of absent) owner[name] = NaN;
-    return isSame(parse(input), output) ? absent.map(({ path }) => path) : [];
+    const paths = [...listAbsent(given, output, "")].map(({ path }) => path);
+    const length = paths.reduce((sum, path) => sum + path.length, 0);
+    if (paths.length === 0 || length > MAX_LISTED_CHARACTERS) return [];
+    const ignores = (edit: (property: Property) => unknown) => {
+      const input = unshare(given);
+      for (const property of [...listAbsent(input, output, "")]) edit(property);
+      return isSame(parse(input), output);
+    };
+    // A schema that coerces a value, or only tests its presence, accepts `NaN`.
+    const isDropped = ignores(({ name, owner }) => owner[name] = NaN) &&
+      ignores(({ name, owner }) => delete owner[name]);
+    return isDropped ? paths : [];
   } catch {
     return [];
   }

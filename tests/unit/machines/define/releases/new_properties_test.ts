@@ -4,7 +4,10 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import * as z from "zod";
 import * as z3 from "zod/v3";
 import { defineMachine, type RaftError, Table } from "../../../../../mod.ts";
-import { findDroppedProperty } from "../../../../../src/machines/define/state/dropped_properties.ts";
+import {
+  findDroppedProperty,
+  listDropped,
+} from "../../../../../src/machines/define/state/dropped_properties.ts";
 import { connect } from "../../../../../src/rpc/client.ts";
 import { rpcApp } from "../../../../../src/rpc/mod.ts";
 import { startTestCluster } from "../../../../../src/testing/mod.ts";
@@ -247,5 +250,29 @@ describe("findDroppedProperty", () => {
       return input;
     };
     assertEquals(findDroppedProperty(parse, { ...PRIVATE }), "isPrivate");
+  });
+});
+
+describe("listDropped", () => {
+  it("lists no property whose absence would change the output", () => {
+    for (
+      const hidden of [
+        z.coerce.boolean().default(true),
+        z.unknown().optional().transform((it) => it !== undefined),
+      ]
+    ) {
+      const { parse } = LINK.extend({ hidden })
+        .transform(({ hidden, url }) => ({ isPrivate: hidden, url }));
+      assertEquals(listDropped(parse, { ...PLAIN, hidden: false }), []);
+      assertEquals(listDropped(parse, { ...PLAIN, owner: 1 }), ["owner"]);
+    }
+  });
+
+  it("gives up on paths that repeat a long name", () => {
+    const inner = Object.fromEntries(new Array(1_000).fill(1).entries());
+    const list = (name: string) =>
+      listDropped(LINK.parse, { ...PLAIN, [name]: inner });
+    assertEquals(list("short").length, 1_001);
+    assertEquals(list("long".repeat(1_000)).length, 0);
   });
 });
