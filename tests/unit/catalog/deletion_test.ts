@@ -107,7 +107,12 @@ describe("a deletion", () => {
       await catalog.member.changeMembership({ remove: [1] });
       await catalog.delete("a", { force: true });
       await put(old, "cut off");
+      const watching = assertRejects(
+        () => Array.fromAsync(old.watch()),
+        RaftError,
+      );
       hosts.network.heal();
+      assertEquals((await watching).code, "groupDeleted");
       await until(() => old.status().stopped !== null);
       await assertRejects(() => put(old, "late"), RaftError);
     }));
