@@ -55,10 +55,12 @@ export function refuseConflict(raft: Raft, message: Message): boolean {
       return false;
   }
   if ("termStarts" in message && message.termStarts !== undefined) {
+    const { restoredThrough = 0 } = raft.tracker.conf;
     for (const start of decodeTermStarts(message.termStarts)) {
-      // Entries of a term that was led twice match in index and term alone.
-      const rival = log.termStarts.findRival(start);
-      if (rival !== undefined) {
+      // Entries of a term that was led twice match in index and term alone. The
+      // entry of a restore has no leader: its term comes from the clock.
+      const rival = log.termStarts.findRival(start) ?? 0;
+      if (Math.min(rival, start.index) > restoredThrough) {
         raft.conflict = { leader, term, index: rival };
         return true;
       }

@@ -5,17 +5,14 @@ import { EMPTY_CONF, type Entry, RawNode } from "../../../src/core/mod.ts";
 /** The backup ends at index 5, and the skip entry follows it. */
 const CONF = { ...EMPTY_CONF, voters: [1, 2, 3], restoredThrough: 6 };
 
-/** Asks a member that was restored in term 100, and has these entries after the backup. */
-function votesFor(
-  terms: number[],
-  candidate: { lastLogIndex: number; lastLogTerm: number },
-): boolean {
+/** Returns a member that has entries of these terms after the backup. */
+function restoredMember(terms: number[]): RawNode {
   const tail = terms.map((term, at): Entry => ({
     type: "noop",
     term,
     index: 6 + at,
   }));
-  const node = new RawNode({
+  return new RawNode({
     id: 3,
     random: () => 0.5,
     restored: {
@@ -29,6 +26,13 @@ function votesFor(
       appliedIndex: 5,
     },
   });
+}
+
+function votesFor(
+  terms: number[],
+  candidate: { lastLogIndex: number; lastLogTerm: number },
+): boolean {
+  const node = restoredMember(terms);
   node.step({
     type: "requestPreVote",
     from: 2,
@@ -48,6 +52,25 @@ describe("members that were restored at different times", () => {
       votesFor([100], { lastLogIndex: 6, lastLogTerm })
     );
     assertEquals(votes, [false, true, true]);
+  });
+
+  it("see no conflict if a restore drew the term of an election", () => {
+    const conflictOf = (own: number[], termStarts: number[]) => {
+      const node = restoredMember(own);
+      const empty = { commitIndex: 0, round: 0, sentAt: 0 };
+      node.step({
+        type: "heartbeat",
+        from: 2,
+        to: 3,
+        term: 102,
+        ...empty,
+        termStarts,
+      });
+      return node.conflict;
+    };
+    assertEquals(conflictOf([101], [6, 100, 1, 0, 7, 101, 100, 0]), null);
+    assertEquals(conflictOf([100, 101], [6, 101, 1, 0, 7, 102, 101, 0]), null);
+    assert(conflictOf([100, 101], [6, 100, 1, 0, 8, 101, 100, 0]) !== null);
   });
 
   it("do not elect one that was restored after the group had a leader", () => {

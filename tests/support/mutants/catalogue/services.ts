@@ -67,7 +67,7 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     tests: ["tests/unit/host/health/log_conflict_test.ts"],
     patches: [{
       file: "src/core/log_conflict.ts",
-      find: `if (rival !== undefined) {`,
+      find: `if (Math.min(rival, start.index) > restoredThrough) {`,
       replace: `if (false) {`,
     }],
   },
