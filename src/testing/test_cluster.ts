@@ -15,6 +15,7 @@ import type {
   ExtendedMachine,
 } from "../contracts/state_machine.ts";
 import type { MemberId } from "../core/types.ts";
+import { GUARDED_BOOTSTRAP } from "../host/initial_members.ts";
 import type { MemberContext } from "../host/context/context.ts";
 import { LocalGroup } from "../host/local_group.ts";
 import type { GroupOf, RaftGroup } from "../host/raft_group.ts";
@@ -350,6 +351,8 @@ class VirtualCluster<NewMachine extends () => unknown>
       deployment: DEPLOYMENT,
       id,
       members: Array.from({ length: size }, (_, at) => addressOf(at + 1)),
+      // A test loses no disk, so a cluster of one may grow.
+      ...GUARDED_BOOTSTRAP,
       // A handler may call its member, whose deadlines are in real time.
       clock: new SystemClock(getRealTime()),
       // Crashes are deliberate in tests, so don't log them.
