@@ -27,7 +27,7 @@ it("Bun closes an idle connection, but no slow request or silent watch", async (
     assertMatch(slow.text, /^HTTP\/1\.1 503 /);
     await withTimeout(idle.closed, 30_000, "close the idle connection");
 
-    await cluster.launch(2, cluster.serveArguments(2)).line(/^ready/);
+    await cluster.start(2);
     send("PUT /kv/a");
     await Promise.race([watch.includes("event: change"), watch.closed]);
     assertMatch(watch.text, /event: change/);

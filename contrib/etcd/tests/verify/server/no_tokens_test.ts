@@ -27,7 +27,7 @@ for (const host of ["127.0.0.1", "0.0.0.0"]) {
       await put(member, "a", "1");
       for (
         const [port, line, expected] of [
-          [http, "GET /members", OK],
+          [http, "GET /members", REFUSED],
           [http, "GET /backup", REFUSED],
           [http, "GET /groups/1/backup", REFUSED],
           [http, "POST /members", REFUSED],
