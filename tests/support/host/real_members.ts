@@ -7,6 +7,7 @@ import type { RaftHostOptions } from "../../../src/host/options.ts";
 import { RaftHost } from "../../../src/host/raft_host.ts";
 import { Journal } from "./machines.ts";
 import type { TestGroup } from "./world.ts";
+import { until } from "../waiting.ts";
 
 /** A host with one member. */
 export interface RealMember {
@@ -40,10 +41,16 @@ export async function startReal(
   return { host, group };
 }
 
-/** Stops a member as soon as the group no longer needs it to bootstrap. */
+/**
+ * Stops a member as soon as the group no longer needs it to bootstrap. Then waits
+ * until `writer` knows another leader, because a proposal that it forwards to the
+ * stopped member has an unknown outcome.
+ */
 export async function stopAfterBootstrap(
   { group, host }: RealMember,
+  writer: RealMember,
 ): Promise<void> {
   await group.ready;
   await host.stop();
+  await until(() => ![null, group.id].includes(writer.group.status().leader));
 }

@@ -124,7 +124,7 @@ describe("a large snapshot over a connection that breaks", () => {
     try {
       const [one, two] = members;
       assert(one !== undefined && two !== undefined);
-      await stopAfterBootstrap(await start(3, behind));
+      await stopAfterBootstrap(await start(3, behind), one);
       const written = lines("a", LINES, LINE_BYTES);
       let last = 0;
       for (const each of written) {

@@ -29,7 +29,7 @@ describe("a member that was offline", () => {
       const second = await start(2);
       const hosts = [first.host, second.host];
       try {
-        await stopAfterBootstrap(await start(3, disk));
+        await stopAfterBootstrap(await start(3, disk), first);
         const written = lines("a", 40, 50_000);
         for (const line of written) await first.group.propose(line);
         await Promise.all([first.group.snapshot(), second.group.snapshot()]);
