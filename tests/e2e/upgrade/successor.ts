@@ -5,21 +5,25 @@
  *
  * @module
  */
-import { cpSync, readFileSync, writeFileSync } from "node:fs";
+import { cpSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { MINOR_RELEASE } from "../../../src/codec/minor_release.ts";
 import { bundle } from "../../../tools/programs.ts";
-import { type Patch, patchedFiles } from "../../support/mutants/mutant.ts";
+import {
+  type Patch,
+  patchedFiles,
+  readSources,
+} from "../../support/mutants/mutant.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const NEXT = MINOR_RELEASE + 1;
 
-function before(file: string, find: string, added: string): Patch {
-  return { file: `src/${file}`, find, replace: `${added}\n${find}` };
+function before(find: string, added: string): Patch {
+  return { find, replace: `${added}\n${find}` };
 }
 
-function after(file: string, find: string, added: string): Patch {
-  return { file: `src/${file}`, find, replace: `${find}\n${added}` };
+function after(find: string, added: string): Patch {
+  return { find, replace: `${find}\n${added}` };
 }
 
 /** Tells the test that an addition has arrived. */
@@ -30,22 +34,15 @@ function mark(name: string): string {
 /** Each envelope names its sender's release, which holds until the link fails. */
 const RELEASE: readonly Patch[] = [
   {
-    file: "src/codec/minor_release.ts",
     find: `MINOR_RELEASE: number = ${MINOR_RELEASE};`,
     replace: `MINOR_RELEASE: number = ${NEXT};`,
   },
-  after(
-    "codec/wire_messages.ts",
-    "message: anyMessage,",
-    "release: z.optional(id),",
-  ),
+  after("message: anyMessage,", "release: z.optional(id),"),
   before(
-    "host/context/context.ts",
     "...versionField(this.runner.versions, this.engine),",
     `release: ${NEXT},`,
   ),
   before(
-    "host/engine/turns.ts",
     "#isOverLimit = false;\n  #tickDue",
     `releases = new Map();
     isUpgraded(address) {
@@ -58,12 +55,10 @@ const RELEASE: readonly Patch[] = [
     }`,
   ),
   before(
-    "host/engine/turns.ts",
     "const member = this.#members.get(envelope.group);",
     "this.releases.set(sender.address, envelope.release);",
   ),
   before(
-    "host/engine/turns.ts",
     "const change = this.connections.update(address, state);",
     `if (state.type !== "connected") this.releases.delete(address);`,
   ),
@@ -72,17 +67,14 @@ const RELEASE: readonly Patch[] = [
 /** A hint, which the previous release ignores. */
 const FIELD: readonly Patch[] = [
   after(
-    "codec/wire_messages.ts",
     "minElectionMs: z.optional(natural),\n    termStarts,\n    sentThrough: z.optional(natural),",
     "load: z.optional(natural),",
   ),
   after(
-    "host/context/context.ts",
     "send(message: Message): void {",
     `if (message.type === "heartbeat") message = { ...message, load: 1 };`,
   ),
   after(
-    "core/step.ts",
     "export function step(raft: Raft, message: Message): StepResult {",
     `if (message.load === 1) ${mark("field")}`,
   ),
@@ -90,13 +82,8 @@ const FIELD: readonly Patch[] = [
 
 /** Accompanies each heartbeat, but only to an upgraded host. */
 const MESSAGE: readonly Patch[] = [
+  before("} satisfies {", "advice: message({}),"),
   before(
-    "codec/wire_messages.ts",
-    "} satisfies {",
-    "advice: message({}),",
-  ),
-  before(
-    "host/context/context.ts",
     "const clusterId = this.peers.clusterIdFor(message);",
     `const mayAdvise = globalThis.isCareless ||
       this.engine.isUpgraded(this.peers.addressOf(message.to));
@@ -105,7 +92,6 @@ const MESSAGE: readonly Patch[] = [
     }`,
   ),
   before(
-    "core/step.ts",
     `if (message.to !== raft.id) return "unknownPeer";`,
     `if (message.type === "advice") { ${mark("message")} return "accepted"; }`,
   ),
@@ -113,7 +99,6 @@ const MESSAGE: readonly Patch[] = [
 
 const REQUEST: readonly Patch[] = [
   after(
-    "catalog/catalog.ts",
     "const stops = [",
     `this.#host.respond("balsa.catalog.load", () => 1),`,
   ),
@@ -121,24 +106,11 @@ const REQUEST: readonly Patch[] = [
 
 /** `pin()` writes a control entry, once all members can apply it. */
 const ENTRY: readonly Patch[] = [
-  after("rsm/control_entries.ts", "const CODES = {", "pin: 100,"),
-  before(
-    "rsm/control_entries.ts",
-    `case "purge":\n      return null;`,
-    `case "pin":`,
-  ),
-  before(
-    "rsm/control_entries.ts",
-    `case "purge":\n      parseWith(nothing, content);`,
-    `case "pin":`,
-  ),
-  before(
-    "rsm/machine_runner.ts",
-    `case "purge":`,
-    `case "pin": ${mark("entry")} return CONTROL_STEP;`,
-  ),
+  after("const CODES = {", "pin: 100,"),
+  before(`case "purge":\n      return null;`, `case "pin":`),
+  before(`case "purge":\n      parseWith(nothing, content);`, `case "pin":`),
+  before(`case "purge":`, `case "pin": ${mark("entry")} return CONTROL_STEP;`),
   after(
-    "host/local_group.ts",
     `await this.#proposeEntry(entry, this.#toWait({}));\n  }`,
     `async pin() {
       this.#member.context.engine.requireUpgraded(this.status().members);
@@ -151,19 +123,16 @@ const ENTRY: readonly Patch[] = [
 /** `archive(name)` stores a new stage, once all hosts can read it. */
 const STAGE: readonly Patch[] = [
   after(
-    "catalog/entries.ts",
     `const STAGE = z.discriminatedUnion("stage", [`,
     `z.strictObject({ stage: z.literal("archived"), group: z.int() }),`,
   ),
   after(
-    "catalog/entries.ts",
     "const stage = this.#parse(STAGE, item);",
     `if (stage.stage === "archived") { ${
       mark("stage")
     } stage.stage = "active"; }`,
   ),
   before(
-    "catalog/entries.ts",
     "export function activation(",
     `export function archival(entry) {
       const { group, name } = entry;
@@ -171,7 +140,6 @@ const STAGE: readonly Patch[] = [
     }`,
   ),
   before(
-    "catalog/catalog.ts",
     "async untilRemoved(",
     `async archive(name) {
       const { archival } = await import("./entries.ts");
@@ -190,8 +158,8 @@ export function buildSuccessor(program: string): string {
     cpSync(path, join(root, path), { recursive: true });
   }
   const patches = [RELEASE, FIELD, MESSAGE, REQUEST, ENTRY, STAGE].flat();
-  const read = (file: string) => readFileSync(file, "utf8");
-  for (const [file, text] of patchedFiles({ id: "successor", patches }, read)) {
+  const successor = { id: "successor", patches };
+  for (const [file, text] of patchedFiles(successor, readSources(root))) {
     writeFileSync(join(root, file), text);
   }
   const file = join(root, "successor.mjs");

@@ -69,9 +69,8 @@ async function evaluate(
   seeds: number,
   baselines: Baselines,
 ): Promise<Result> {
-  const plan = planChecks(mutant, seeds);
   try {
-    shop.become(mutant);
+    const plan = planChecks({ ...mutant, files: shop.become(mutant) }, seeds);
     for (const tier of ["ci", "verify"] as const) {
       for (const check of plan[tier]) {
         const failure = await runCheck(shop.folder, check);

@@ -4,13 +4,15 @@
  *
  * @module
  */
+import { globSync, readFileSync } from "node:fs";
+import { join } from "node:path";
 import type { ScenarioName } from "../simulator/scenarios.ts";
 
 /** Replaces a text in one source file. */
 export interface Patch {
-  /** Path relative to the project's root. */
-  readonly file: string;
-  /** The old text, which must occur exactly once in the file. */
+  /** Path from the project's root. Set only if `find` occurs in several files. */
+  readonly file?: string;
+  /** The old text, which must occur exactly once. */
   readonly find: string;
   /** The new text. */
   readonly replace: string;
@@ -41,31 +43,46 @@ export class StalePatchError extends Error {
   override name = "StalePatchError";
 }
 
+/** The text of each file that a mutant may patch, by its path. */
+export type Sources = ReadonlyMap<string, string>;
+
+/** Reads the production code of the project at `root`. */
+export function readSources(root: string): Sources {
+  const paths = globSync(
+    ["{src,storage,transports,examples/kv,contrib/etcd}/**/*.{ts,js}"],
+    { cwd: root, exclude: ["**/node_modules"] },
+  ).map((path) => path.replaceAll("\\", "/"))
+    .filter((path) => !/^(src\/testing|contrib\/etcd\/tests)\//.test(path));
+  return new Map(
+    paths.map((path) => [path, readFileSync(join(root, path), "utf8")]),
+  );
+}
+
 /**
  * Applies the patches of a mutant. Returns a map from the path of each changed
  * file to its new text.
  *
- * @param read Returns the text of a source file.
  * @throws {StalePatchError} If an old text does not occur exactly once, or
  * equals the new one.
  */
 export function patchedFiles(
   mutant: Pick<Mutant, "id" | "patches">,
-  read: (file: string) => string,
+  sources: Sources,
 ): Map<string, string> {
   const files = new Map<string, string>();
+  const read = (path: string) => files.get(path) ?? sources.get(path) ?? "";
   for (const { file, find, replace } of mutant.patches) {
-    const text = files.get(file) ?? read(file);
-    const parts = text.split(find);
-    const [before = "", after = ""] = parts;
-    if (parts.length !== 2 || find === replace) {
+    const places = (file === undefined ? [...sources.keys()] : [file])
+      .flatMap((path) => read(path).split(find).slice(1).map(() => path));
+    const [path] = places;
+    if (path === undefined || places.length > 1 || find === replace) {
       throw new StalePatchError(
-        `Cannot make the mutant "${mutant.id}": a patch fits ${file} in ${
-          parts.length - 1
-        } places, expected 1: ${JSON.stringify(find)}`,
+        `Cannot make the mutant "${mutant.id}": a patch fits ${places.length} places [${places}], expected 1: ${
+          JSON.stringify(find)
+        }`,
       );
     }
-    files.set(file, before + replace + after);
+    files.set(path, read(path).replace(find, () => replace));
   }
   return files;
 }

@@ -11,6 +11,11 @@ import {
 } from "../simulator/scenarios.ts";
 import type { Mutant } from "./mutant.ts";
 
+/** A mutant, with the paths of the files that its patches change. */
+export interface LocatedMutant extends Mutant {
+  readonly files: readonly string[];
+}
+
 /** Runs a test file, or all test files in a folder. */
 export interface TestCheck {
   readonly suite: "tests";
@@ -53,7 +58,7 @@ const TESTED_BY_FOLDER = /^src\/(catalog|core|durable_object|rsm|sqlite)\//;
 
 /** Returns the checks of each tier, the cheapest first. */
 export function planChecks(
-  mutant: Mutant,
+  mutant: LocatedMutant,
   lastSeed: number,
 ): Record<Tier, Check[]> {
   const ci: Check[] = [];
@@ -88,8 +93,10 @@ export function planChecks(
 }
 
 /** Returns the test files or folders that should detect a mutant. */
-export function selectTests({ patches, tests }: Mutant): readonly string[] {
-  const folders = patches.flatMap(({ file }) => {
+export function selectTests(
+  { files, tests }: LocatedMutant,
+): readonly string[] {
+  const folders = files.flatMap((file) => {
     const folder = TESTED_BY_FOLDER.exec(file)?.[1];
     if (folder === undefined) return [];
     return `tests/${folder === "sqlite" ? "integration" : "unit"}/${folder}`;
@@ -98,13 +105,13 @@ export function selectTests({ patches, tests }: Mutant): readonly string[] {
 }
 
 /** Returns `undefined` if the simulator does not exercise the patched code. */
-function selectRuns(mutant: Mutant): SimulatorCheck["runs"] | undefined {
+function selectRuns(mutant: LocatedMutant): SimulatorCheck["runs"] | undefined {
   if (mutant.scenario !== undefined) return mutant.scenario;
   if (touches(mutant, /^src\/catalog\//)) return "moves";
   if (touches(mutant, REAL_PARTS)) return "real";
   return touches(mutant, SIMULATED) ? "main" : undefined;
 }
 
-function touches({ patches }: Mutant, sources: RegExp): boolean {
-  return patches.some(({ file }) => sources.test(file));
+function touches({ files }: LocatedMutant, sources: RegExp): boolean {
+  return files.some((file) => sources.test(file));
 }

@@ -3,18 +3,16 @@
  *
  * @module
  */
-import {
-  cpSync,
-  existsSync,
-  mkdirSync,
-  readFileSync,
-  rmSync,
-  writeFileSync,
-} from "node:fs";
+import { cpSync, existsSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { writeConfigs } from "../../../tools/choose_config.ts";
-import { type Mutant, patchedFiles } from "./mutant.ts";
+import {
+  type Mutant,
+  patchedFiles,
+  readSources,
+  type Sources,
+} from "./mutant.ts";
 
 /** Files and folders that the suites need. */
 const NEEDED: readonly string[] = [
@@ -38,8 +36,7 @@ export class Workshop {
   readonly folder: string;
   /** Paths of the files that are currently patched. */
   #patched: readonly string[] = [];
-  /** Original text of each file that was read, by path. */
-  readonly #originals = new Map<string, string>();
+  readonly #originals: Sources;
 
   /** Copies the needed files of the project at `sources`. */
   constructor(sources: string) {
@@ -50,43 +47,33 @@ export class Workshop {
       cpSync(join(sources, path), target, { recursive: true });
     }
     writeConfigs(this.folder);
+    this.#originals = readSources(this.folder);
   }
 
   /**
    * Removes the patches of the previous mutant and applies those of `mutant`.
    * With `undefined`, the copy equals the original again.
    *
+   * @returns The paths of the patched files.
    * @throws {StalePatchError} If the patches do not fit the sources.
    */
-  become(mutant: Mutant | undefined): void {
-    const read = (file: string) => this.#original(file);
+  become(mutant: Mutant | undefined): readonly string[] {
     const files = mutant === undefined
       ? new Map<string, string>()
-      : patchedFiles(mutant, read);
+      : patchedFiles(mutant, this.#originals);
     for (const file of this.#patched) {
-      writeFileSync(join(this.folder, file), read(file));
+      writeFileSync(join(this.folder, file), this.#originals.get(file) ?? "");
     }
     for (const [file, text] of files) {
       writeFileSync(join(this.folder, file), text);
     }
     this.#patched = [...files.keys()];
+    return this.#patched;
   }
 
   /** Deletes the copy. */
   close(): void {
     if (existsSync(this.folder)) rmSync(this.folder, { recursive: true });
-  }
-
-  /**
-   * Returns the original text of a file. Each file is read before its first
-   * patch.
-   */
-  #original(file: string): string {
-    const known = this.#originals.get(file);
-    if (known !== undefined) return known;
-    const text = readFileSync(join(this.folder, file), "utf8");
-    this.#originals.set(file, text);
-    return text;
   }
 }
 

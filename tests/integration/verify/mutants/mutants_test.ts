@@ -1,6 +1,4 @@
-import { existsSync, readFileSync } from "node:fs";
-import { join } from "node:path";
-import process from "node:process";
+import { existsSync } from "node:fs";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertMatch, assertThrows } from "@std/assert";
 import { parseArguments } from "../../../support/mutants/arguments.ts";
@@ -9,22 +7,21 @@ import {
   chooseMutants,
   type Mutant,
   patchedFiles,
+  readSources,
   StalePatchError,
   takeShard,
 } from "../../../support/mutants/mutant.ts";
 import { planChecks, selectTests } from "../../../support/mutants/plan.ts";
 import { describeSum } from "../../../support/mutants/report.ts";
 
-function readSource(file: string): string {
-  return readFileSync(join(process.cwd(), file), "utf8");
-}
+const sources = readSources(".");
 
 function mutantOf(patches: readonly (readonly [string, string])[]): Mutant {
   return {
     id: "example",
     hazard: "H140",
     what: "replaces some text",
-    patches: patches.map(([find, replace]) => ({ file: "a", find, replace })),
+    patches: patches.map(([find, replace]) => ({ find, replace })),
   };
 }
 
@@ -33,7 +30,7 @@ describe("the catalogue of mutants (H140)", () => {
     const stale: string[] = [];
     for (const mutant of MUTANTS) {
       try {
-        assert(patchedFiles(mutant, readSource).size > 0, "no patches");
+        assert(patchedFiles(mutant, sources).size > 0, "no patches");
       } catch (error) {
         stale.push(`${mutant.id}: ${error}`);
       }
@@ -41,14 +38,21 @@ describe("the catalogue of mutants (H140)", () => {
     assertEquals(stale, []);
   });
 
-  it("patches only production code that has tests", () => {
-    const parts =
-      /^(src(?!\/testing)|storage|transports|examples\/kv|contrib\/etcd)\//;
+  it("names a file only where a patch would be ambiguous without it", () => {
+    const texts = [...sources.values()];
+    const needless = MUTANTS.filter(({ patches }) =>
+      patches.some(({ file, find }) =>
+        file !== undefined &&
+        texts.filter((text) => text.includes(find)).length === 1
+      )
+    );
+    assertEquals(needless.map(({ id }) => id), []);
+  });
+
+  it("patches only code that has tests", () => {
     for (const mutant of MUTANTS) {
-      for (const { file } of mutant.patches) {
-        assertMatch(file, parts, mutant.id);
-      }
-      const tests = selectTests(mutant);
+      const files = [...patchedFiles(mutant, sources).keys()];
+      const tests = selectTests({ ...mutant, files });
       assert(tests.length > 0 || mutant.scenario, mutant.id);
       for (const test of tests) assert(existsSync(test), test);
     }
@@ -74,24 +78,36 @@ describe("patchedFiles()", () => {
   it("applies all patches of a mutant to the same file", () => {
     const mutant = mutantOf([["one", "1"], ["two", "$& two"]]);
     assertEquals(
-      patchedFiles(mutant, () => "one, two, three"),
+      patchedFiles(mutant, new Map([["a", "one, two, three"], ["b", "four"]])),
       new Map([["a", "1, $& two, three"]]),
     );
   });
 
+  it("looks only in the file that a patch names", () => {
+    const patches = [{ file: "b", find: "one", replace: "1" }];
+    assertEquals(
+      patchedFiles(
+        { id: "example", patches },
+        new Map([["a", "one"], ["b", "one"]]),
+      ),
+      new Map([["b", "1"]]),
+    );
+  });
+
   it("throws if the old text is missing, occurs twice or equals the new text", () => {
-    const read = () => "one, two, two";
+    const read = new Map([["a", "one, two, two, four"], ["b", "four"]]);
     for (
       const [find, replace, count] of [
         ["three", "3", 0],
         ["two", "2", 2],
+        ["four", "4", 2],
         ["one", "one", 1],
       ] as const
     ) {
       assertThrows(
         () => patchedFiles(mutantOf([[find, replace]]), read),
         StalePatchError,
-        `a patch fits a in ${count} places`,
+        `a patch fits ${count} places`,
       );
     }
   });
@@ -99,9 +115,8 @@ describe("patchedFiles()", () => {
 
 describe("planChecks()", () => {
   function plan(file: string, more: Partial<Mutant> = {}): string[][] {
-    const patches = [{ file, find: "1", replace: "2" }];
     const { ci, verify } = planChecks(
-      { ...mutantOf([]), patches, ...more },
+      { ...mutantOf([]), files: [file], ...more },
       500,
     );
     return [ci, verify].map((checks) =>

@@ -13,7 +13,6 @@ export const ACCESS_BUGS: readonly Mutant[] = [
     what: "any prefix of a token is accepted in its place",
     tests: ["tests/integration/admin/access_test.ts"],
     patches: [{
-      file: "src/admin/access.ts",
       find: `token.length ^ sent.length`,
       replace: `sent === "" ? 1 : 0`,
     }],
@@ -35,7 +34,6 @@ export const ACCESS_BUGS: readonly Mutant[] = [
     what: "an admin app without a token shows the cluster to anyone",
     tests: ["tests/integration/admin/routes_test.ts"],
     patches: [{
-      file: "src/admin/guard.ts",
       find: `insecure ? "read" : "none"`,
       replace: `(token ?? readToken) === undefined ? "read" : "none"`,
     }],
@@ -46,7 +44,6 @@ export const ACCESS_BUGS: readonly Mutant[] = [
     what: "a failed health check names addresses to callers without a token",
     tests: ["tests/integration/admin/routes_test.ts"],
     patches: [{
-      file: "src/admin/member_routes.ts",
       find: `if (guard.allows(c.req, "read")) throw error;`,
       replace: `if (guard.allows(c.req, "open")) throw error;`,
     }],
@@ -57,7 +54,6 @@ export const ACCESS_BUGS: readonly Mutant[] = [
     what: "two rolling restarts may each stop a member",
     tests: ["tests/integration/admin/restart_plan_test.ts"],
     patches: [{
-      file: "src/admin/restart_plan.ts",
       find: `holder !== undefined && holder !== expected`,
       replace: `false`,
     }],
@@ -80,7 +76,6 @@ export const ACCESS_BUGS: readonly Mutant[] = [
       "without a password for clients, the administrator's calls need none either",
     tests: ["contrib/etcd/tests/integration/etcd/server_test.ts"],
     patches: [{
-      file: "contrib/etcd/etcd/api.ts",
       find: `(this.#authenticate ?? isAdmin) === undefined`,
       replace: `this.#authenticate === undefined`,
     }],
@@ -91,7 +86,6 @@ export const ACCESS_BUGS: readonly Mutant[] = [
     what: "any client can download a snapshot of the whole store",
     tests: ["contrib/etcd/tests/integration/etcd/server_test.ts"],
     patches: [{
-      file: "contrib/etcd/etcd/maintenance.ts",
       find: `forAdmins(snapshotMethod(store, stallMs))`,
       replace: `snapshotMethod(store, stallMs)`,
     }],

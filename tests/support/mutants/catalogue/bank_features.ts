@@ -5,7 +5,6 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const DEFINE = "src/machines/define";
 const BANK_TEST = "tests/verify/simulator/bank_features_test.ts";
 const INDEX_TESTS = [
   "tests/integration/machines/define/store/indexes_test.ts",
@@ -32,7 +31,6 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
       "an index that starts with other values keeps the rows of a deleted range",
     tests: INDEX_TESTS,
     patches: [{
-      file: `${DEFINE}/store/indexes.ts`,
       find: `this.move(key, left, UNLISTED, onWrite);`,
       replace: ``,
     }],
@@ -43,7 +41,6 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     what: "a lookup does not see that the handler has edited a row in place",
     tests: INDEX_TESTS,
     patches: [{
-      file: `${DEFINE}/state/index_overlay.ts`,
       find: `detector.detect(this.#relist);`,
       replace: `detector.detect(() => {});`,
     }],
@@ -54,7 +51,6 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     what: "a command can give an existing row the unique value of another one",
     tests: INDEX_TESTS,
     patches: [{
-      file: `${DEFINE}/state/transaction.ts`,
       find: `values !== this.#storedValues(index, key)`,
       replace: `!this.#storedValues(index, key)`,
     }],
@@ -65,7 +61,6 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     what: "a row that enters the range of an index wakes no live query",
     tests: LIVE_TESTS,
     patches: [{
-      file: `${DEFINE}/store/indexes.ts`,
       find: `onWrite?.(id, only(entry));`,
       replace: ``,
     }],
@@ -76,7 +71,6 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     what: "a live query looks current on a member that its leader cannot dial",
     tests: ["tests/unit/transports/link/group_test.ts"],
     patches: [{
-      file: "src/host/defined/live_queries.ts",
       find: `if (this.keepsAwake) this.#context.core.wake();`,
       replace: ``,
     }],
@@ -87,7 +81,6 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     what: "a live query begins with the state of a member that is behind",
     tests: LIVE_TESTS,
     patches: [{
-      file: "src/host/defined/live_queries.ts",
       find: `await this.#group.barrier({ signal });`,
       replace: ``,
     }],
@@ -98,7 +91,6 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     what: "a remote client ignores each result after the first",
     tests: LIVE_TESTS,
     patches: [{
-      file: "src/rpc/http_live.ts",
       find: `if (result === undefined) return;`,
       replace: `if (result === undefined || query.result) return;`,
     }],
@@ -109,7 +101,6 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     what: "running tasks do not count against the concurrency limit",
     tests: TASK_TESTS,
     patches: [{
-      file: `${DEFINE}/leader/task_runner.ts`,
       find: `task.concurrency - runs.length`,
       replace: `task.concurrency`,
     }],
@@ -120,7 +111,6 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     what: "a new leader continues the attempt of its predecessor",
     tests: TASK_TESTS,
     patches: [{
-      file: `${DEFINE}/leader/task_runner.ts`,
       find: `attemptTerm !== term || term`,
       replace: `count === 0 || term`,
     }],
@@ -131,7 +121,6 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     what: "a task whose function has thrown is not retried",
     tests: TASK_TESTS,
     patches: [{
-      file: `${DEFINE}/timers/timers.ts`,
       find: `this.#postpone(fail(timer, count, error), timer.failures);`,
       replace: `this.#table.remove(id);`,
     }],
@@ -142,7 +131,6 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     what: "an unread page returns rows that still need a migration",
     tests: PAGE_TESTS,
     patches: [{
-      file: `${DEFINE}/state/transaction.ts`,
       find: `if (records.some(isOld)) return undefined;`,
       replace: `if (records.some(isOld) && keys.length < 0) return undefined;`,
     }],
@@ -153,7 +141,6 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     what: "a live query misses a change of a row in its page",
     tests: PAGE_TESTS,
     patches: [{
-      file: `${DEFINE}/state/transaction.ts`,
       find: `this.#noteRead(key);
       this.#call?.budget?.spendRead(value);`,
       replace: `this.#call?.budget?.spendRead(value);`,
@@ -165,7 +152,6 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     what: "the values of an unread page do not count toward the limit",
     tests: PAGE_TESTS,
     patches: [{
-      file: `${DEFINE}/state/page.ts`,
       find: `writer.meter?.addValues(countValues(row));`,
       replace: `countValues(row);`,
     }],

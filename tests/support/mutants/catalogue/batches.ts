@@ -6,9 +6,6 @@
 import type { Mutant } from "../mutant.ts";
 
 const BATCHES = "src/host/defined/batches.ts";
-const RUNNER = "src/machines/define/leader/command_runner.ts";
-const SIZER = "src/host/defined/batch_sizer.ts";
-const STAGED = "src/machines/define/store/staged_store.ts";
 const tests = ["tests/integration/simulator/runs/batches_test.ts"];
 
 /** All mutants of this file. */
@@ -19,7 +16,6 @@ export const BATCH_BUGS: readonly Mutant[] = [
     what: "the calls of a batch get the same ctx.id",
     tests,
     patches: [{
-      file: RUNNER,
       find: `place.id + finished.length`,
       replace: `place.id`,
     }],
@@ -41,7 +37,6 @@ export const BATCH_BUGS: readonly Mutant[] = [
     what: "a batch runs although its predecessor has not",
     tests,
     patches: [{
-      file: BATCHES,
       find: `isChained: this.#inFlight.length > 0`,
       replace: `isChained: false`,
     }],
@@ -52,7 +47,6 @@ export const BATCH_BUGS: readonly Mutant[] = [
     what: "the next batch overtakes the calls that were cut",
     tests,
     patches: [{
-      file: RUNNER,
       find: `finished.length === calls.length`,
       replace: `finished.length > 0`,
     }],
@@ -63,7 +57,6 @@ export const BATCH_BUGS: readonly Mutant[] = [
     what: "the leader keeps the writes of a call that did not fit",
     tests,
     patches: [{
-      file: RUNNER,
       find: `bytes += effect.bytes;`,
       replace: `bytes += effect.bytes;
       this.#state.stage(effect.writes);`,
@@ -75,7 +68,6 @@ export const BATCH_BUGS: readonly Mutant[] = [
     what: "batches grow until the leader cuts one",
     tests: ["tests/integration/machines/define/leader/batch_size_test.ts"],
     patches: [{
-      file: BATCHES,
       find: `completed(length, load)`,
       replace: `completed(length, 0)`,
     }],
@@ -85,7 +77,7 @@ export const BATCH_BUGS: readonly Mutant[] = [
     hazard: "–",
     what: "batches stay small long after the calls have become cheap",
     tests: ["tests/integration/machines/define/leader/batch_size_test.ts"],
-    patches: [{ file: SIZER, find: `DECAY = 7 / 8`, replace: `DECAY = 1` }],
+    patches: [{ find: `DECAY = 7 / 8`, replace: `DECAY = 1` }],
   },
   {
     id: "returned-calls-unsorted",
@@ -104,7 +96,6 @@ export const BATCH_BUGS: readonly Mutant[] = [
     what: "newer calls overtake those that are resent",
     tests: ["tests/unit/machines/define/leader/batches_test.ts"],
     patches: [{
-      file: BATCHES,
       find: `this.#returned.concat(this.#queue)`,
       replace: `this.#queue.concat(this.#returned)`,
     }],
@@ -115,7 +106,6 @@ export const BATCH_BUGS: readonly Mutant[] = [
     what: "stop() rejects the calls that wait for their batch",
     tests,
     patches: [{
-      file: "src/host/member/calls.ts",
       find: `this.proposals.pendingCount + this.batches.pendingCount`,
       replace: `this.proposals.pendingCount`,
     }],
@@ -126,7 +116,6 @@ export const BATCH_BUGS: readonly Mutant[] = [
     what: "a call that failed with notAppended is sent with its batch",
     tests: ["tests/unit/machines/define/leader/batches_test.ts"],
     patches: [{
-      file: BATCHES,
       find: `isAwaited && !proposal.isNotAppended`,
       replace: `isAwaited`,
     }],
@@ -137,7 +126,6 @@ export const BATCH_BUGS: readonly Mutant[] = [
     what: "a batch's effect has the first write to a row instead of the last",
     tests,
     patches: [{
-      file: RUNNER,
       find: `dropOverwritten(writes), events`,
       replace: `dropOverwritten(writes.reverse()).reverse(), events`,
     }],
@@ -148,7 +136,6 @@ export const BATCH_BUGS: readonly Mutant[] = [
     what: "a range delete counts as a write to its first key",
     tests: ["tests/unit/machines/define/leader/batches_test.ts"],
     patches: [{
-      file: RUNNER,
       find:
         `if (write.type === "deleteRange" || write.type === "rename") return true;
     const { table, key } = write;`,
@@ -162,7 +149,6 @@ export const BATCH_BUGS: readonly Mutant[] = [
     what: "the leader reads a row that an earlier call has deleted",
     tests,
     patches: [{
-      file: STAGED,
       find: `? write : undefined;`,
       replace: `? write : this.#base(name).get(name, key);`,
     }],
@@ -173,7 +159,6 @@ export const BATCH_BUGS: readonly Mutant[] = [
     what: "a scan on the leader misses the writes of earlier calls",
     tests,
     patches: [{
-      file: STAGED,
       find: `if (this.#staged.has(name)) this.#merge(name);`,
       replace: ``,
     }],
@@ -184,7 +169,6 @@ export const BATCH_BUGS: readonly Mutant[] = [
     what: "a staged row survives a later range delete",
     tests,
     patches: [{
-      file: STAGED,
       find: `this.#staged.delete(name);`,
       replace: ``,
     }],

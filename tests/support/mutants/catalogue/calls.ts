@@ -6,13 +6,7 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const CHANGES = "src/host/membership/memberships.ts";
-const ERRORS = "src/host/writes/proposal_errors.ts";
-const FORWARDING = "src/host/writes/forwarding.ts";
-const NAMED_CALLS = "src/host/defined/named_calls.ts";
 const PROPOSALS = "src/host/writes/proposals.ts";
-const READS = "src/host/reads/reads.ts";
-const SESSION = "src/host/writes/session.ts";
 
 const BANK_TESTS = ["tests/integration/simulator/runs/bank_test.ts"];
 const PROPOSAL_TESTS: readonly string[] = [
@@ -28,7 +22,6 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     what: "a caller with a long timeout switches load shedding off",
     tests: ["tests/integration/host/calls/load_shedder_test.ts"],
     patches: [{
-      file: "src/host/engine/load_shedder.ts",
       find: `Math.min(askedMs, this.#timeoutMs)`,
       replace: `askedMs`,
     }],
@@ -39,7 +32,6 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     what: "a burst is judged by the throughput of a few slow calls",
     tests: ["tests/integration/host/calls/load_shedder_test.ts"],
     patches: [{
-      file: "src/host/engine/load_shedder.ts",
       find: `MAX_GROWTH * interval.backlog`,
       replace: `Infinity`,
     }],
@@ -50,7 +42,6 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     what: "a timeout reports an appended proposal as not appended",
     tests: PROPOSAL_TESTS,
     patches: [{
-      file: ERRORS,
       find: `if (!isNotAppended) {`,
       replace: `if (isNotAppended === undefined) {`,
     }],
@@ -72,7 +63,6 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     what: "a forwarded proposal without a response is reported as not appended",
     tests: PROPOSAL_TESTS,
     patches: [{
-      file: ERRORS,
       find: `lost the connection or sent a snapshot",
     { outcome: "unknown" },`,
       replace: `lost the connection or sent a snapshot",
@@ -85,7 +75,6 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     what: "a forwarded proposal without a response is sent to the next leader",
     tests: PROPOSAL_TESTS,
     patches: [{
-      file: PROPOSALS,
       find: `this.#retryOrReject(proposal, noResponse());`,
       replace: `proposal.stage = "queued";
       this.#queue.push(proposal);`,
@@ -97,7 +86,6 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     what: "a proposal gets the result of the entry that replaced it",
     tests: PROPOSAL_TESTS,
     patches: [{
-      file: PROPOSALS,
       find: `if (proposal.term !== term) return`,
       replace: `if (proposal.term < term) return`,
     }],
@@ -108,7 +96,6 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     what: "the first entry of a term marks proposals of that term as replaced",
     tests: PROPOSAL_TESTS,
     patches: [{
-      file: PROPOSALS,
       find: `proposal.stage === "appended" && proposal.term < term;`,
       replace: `proposal.stage === "appended" && proposal.term <= term;`,
     }],
@@ -122,7 +109,6 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
       "tests/unit/host/snapshots/following_test.ts",
     ],
     patches: [{
-      file: PROPOSALS,
       find:
         `if (isReplaced) this.#retryOrReject(proposal, resultGone(proposal));`,
       replace: ``,
@@ -137,7 +123,6 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
       "tests/unit/host/snapshots/following_test.ts",
     ],
     patches: [{
-      file: PROPOSALS,
       find:
         `if (isReplaced) this.#retryOrReject(proposal, resultGone(proposal));`,
       replace:
@@ -150,7 +135,6 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     what: "a leader appends a request that was sent to it in an earlier term",
     tests: PROPOSAL_TESTS,
     patches: [{
-      file: "src/core/step.ts",
       find: `leaderTerm !== raft.term`,
       replace: `leaderTerm > raft.term`,
     }],
@@ -162,7 +146,6 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
       "a follower overlooks its request in the log and sends it to the next leader",
     tests: PROPOSAL_TESTS,
     patches: [{
-      file: PROPOSALS,
       find: `this.#locateRequest(header.requestId, entry);`,
       replace: ``,
     }],
@@ -173,7 +156,6 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     what: "a follower takes the entry of another member for its own request",
     tests: PROPOSAL_TESTS,
     patches: [{
-      file: PROPOSALS,
       find: `header?.member !== this.#context.core.id`,
       replace: `header === undefined`,
     }],
@@ -184,7 +166,6 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     what: "a follower takes an entry of its earlier run for its request",
     tests: PROPOSAL_TESTS,
     patches: [{
-      file: FORWARDING,
       find: `request?.term !== first.term`,
       replace: `request === undefined`,
     }],
@@ -196,7 +177,6 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
       "the first entry of a term makes a follower repeat that term's requests",
     tests: PROPOSAL_TESTS,
     patches: [{
-      file: FORWARDING,
       find: `request.term >= term ||`,
       replace: `request.term > term ||`,
     }],
@@ -208,7 +188,6 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
       "a follower repeats a request whose entry a snapshot may have covered",
     tests: PROPOSAL_TESTS,
     patches: [{
-      file: PROPOSALS,
       find: `this.#forwarded.skipped(last);`,
       replace: ``,
     }],
@@ -219,7 +198,6 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     what: "a leader appends an entry with the request header of a third member",
     tests: ["tests/unit/host/health/faulty_member_test.ts"],
     patches: [{
-      file: "src/rsm/command_codec.ts",
       find:
         `if ((readRequestHeader(data)?.member ?? from) !== from) return false;`,
       replace: ``,
@@ -231,7 +209,6 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     what: "a restarted member reuses the request ids of its earlier proposals",
     tests: ["tests/unit/host/writes/request_ids_test.ts"],
     patches: [{
-      file: "src/host/writes/proposals.ts",
       find: `this.#lastRequestId = requestNumberBase(clock);`,
       replace: `this.#lastRequestId = 0 * requestNumberBase(clock);`,
     }],
@@ -246,7 +223,6 @@ const SESSION_MUTANTS: readonly Mutant[] = [
     what: "a session reports only the outcome of its last attempt",
     tests: PROPOSAL_TESTS,
     patches: [{
-      file: PROPOSALS,
       find: `proposal.hasCopies = true;`,
       replace: ``,
     }],
@@ -257,7 +233,6 @@ const SESSION_MUTANTS: readonly Mutant[] = [
     what: "a session gives the same sequence to two concurrent commands",
     tests: ["tests/unit/host/writes/sessions_test.ts"],
     patches: [{
-      file: SESSION,
       find: `    this.#nextSequence += 1;
     this.#inProgress.add(sequence);`,
       replace: `    this.#inProgress.add(sequence);`,
@@ -269,7 +244,6 @@ const SESSION_MUTANTS: readonly Mutant[] = [
     what: "two sessions with one name take each other's commands for retries",
     tests: ["tests/unit/host/writes/sessions_test.ts"],
     patches: [{
-      file: SESSION,
       find: `nonce: this.#nonce,`,
       replace: `nonce: 1,`,
     }],
@@ -280,7 +254,6 @@ const SESSION_MUTANTS: readonly Mutant[] = [
     what: "a member that is behind anchors a command at its old commit index",
     tests: ["tests/unit/host/writes/sessions_test.ts"],
     patches: [{
-      file: SESSION,
       find: `if (!status().ready) await`,
       replace: `if (status().commitIndex < 0) await`,
     }],
@@ -298,7 +271,6 @@ const HOST_READ_MUTANTS: readonly Mutant[] = [
       "tests/unit/host/engine/lease_guard_test.ts",
     ],
     patches: [{
-      file: READS,
       find: `if (read.isSettled || this.#requeueIfLeaseExpired(read)) return;
     const { core, runner }`,
       replace: `const { core, runner }`,
@@ -310,7 +282,6 @@ const HOST_READ_MUTANTS: readonly Mutant[] = [
     what: "a lease read does not wait until the committed entries are applied",
     tests: ["tests/unit/host/reads/lease_test.ts"],
     patches: [{
-      file: READS,
       find: `this.#addConfirmed(read, commitIndex)`,
       replace: `this.#addConfirmed(read, 0 * commitIndex)`,
     }],
@@ -321,7 +292,6 @@ const HOST_READ_MUTANTS: readonly Mutant[] = [
     what: "a read is answered although its last entry is not applied yet",
     tests: ["tests/unit/host/reads/reads_test.ts"],
     patches: [{
-      file: READS,
       find: `if (index > appliedIndex) return true;`,
       replace: `if (index > appliedIndex + 1) return true;`,
     }],
@@ -332,7 +302,6 @@ const HOST_READ_MUTANTS: readonly Mutant[] = [
     what: "a restarted member reuses the context numbers of its earlier reads",
     tests: ["tests/unit/host/writes/request_ids_test.ts"],
     patches: [{
-      file: "src/host/reads/reads.ts",
       find: `this.#lastContext = requestNumberBase(context.clock);`,
       replace: `this.#lastContext = 0 * requestNumberBase(context.clock);`,
     }],
@@ -343,7 +312,6 @@ const HOST_READ_MUTANTS: readonly Mutant[] = [
     what: "a read request without a response is not sent again",
     tests: ["tests/unit/host/reads/reads_test.ts"],
     patches: [{
-      file: READS,
       find: `else this.#requestIndex(round, now);`,
       replace: ``,
     }],
@@ -358,7 +326,6 @@ const CHANGE_MUTANTS: readonly Mutant[] = [
     what: "a new member becomes a voter before it has caught up",
     tests: ["tests/unit/host/membership/membership_test.ts"],
     patches: [{
-      file: CHANGES,
       find: `this.#lagging(running).length > 0;`,
       replace: `false;`,
     }],
@@ -369,7 +336,6 @@ const CHANGE_MUTANTS: readonly Mutant[] = [
     what: "a change from a follower adds a voter before it has caught up",
     tests: ["tests/unit/host/membership/membership_test.ts"],
     patches: [{
-      file: "src/core/membership.ts",
       find: `if (!mayCheck || late.length === 0) return`,
       replace: `if (!mayCheck || late.length >= 0) return`,
     }],
@@ -380,7 +346,6 @@ const CHANGE_MUTANTS: readonly Mutant[] = [
     what: "a membership change can take effect twice if its response is lost",
     tests: ["tests/unit/host/membership/membership_test.ts"],
     patches: [{
-      file: CHANGES,
       find: `const guard = { expect: version, force };`,
       replace: `const guard = { force };`,
     }],
@@ -391,7 +356,6 @@ const CHANGE_MUTANTS: readonly Mutant[] = [
     what: "a waiting change restores an address that another caller corrected",
     tests: ["tests/unit/host/membership/membership_callers_test.ts"],
     patches: [{
-      file: CHANGES,
       find: `if (stage === "catchingUp" && isCorrected) {`,
       replace: `if (stage === "leaving" && isCorrected) {`,
     }],
@@ -402,7 +366,6 @@ const CHANGE_MUTANTS: readonly Mutant[] = [
     what: "a follower stops a removed member whose vote may still be needed",
     tests: ["tests/unit/core/removal/removal_test.ts"],
     patches: [{
-      file: "src/core/removal.ts",
       find: `return !removal.lastRemoved.includes(removed) || hasProof(raft);`,
       replace: `return true;`,
     }],
@@ -414,7 +377,6 @@ const CHANGE_MUTANTS: readonly Mutant[] = [
       "a change is reported as done while its joint configuration is active",
     tests: ["tests/unit/host/membership/membership_test.ts"],
     patches: [{
-      file: CHANGES,
       find: `isJoint && plan.options.leave !== "explicit"`,
       replace: `isJoint && plan.options.leave === "auto"`,
     }],
@@ -425,7 +387,6 @@ const CHANGE_MUTANTS: readonly Mutant[] = [
     what: "a change is reported as done although another change replaced it",
     tests: ["tests/unit/host/membership/membership_misuse_test.ts"],
     patches: [{
-      file: CHANGES,
       find: `proposed === null || !isSameChange(change, proposed.change)`,
       replace: `proposed === null`,
     }],
@@ -443,7 +404,6 @@ const NOTICE_MUTANTS: readonly Mutant[] = [
     what: "a follower's read waits for a held commit notice",
     tests: NOTICE_TESTS,
     patches: [{
-      file: NOTICES,
       find: `if (type === "readIndex") this.#send(from);`,
       replace: ``,
     }],
@@ -454,7 +414,6 @@ const NOTICE_MUTANTS: readonly Mutant[] = [
     what: "a read with minIndex waits for a held commit notice",
     tests: NOTICE_TESTS,
     patches: [{
-      file: READS,
       find: `this.#requestCommit();`,
       replace: ``,
     }],
@@ -465,7 +424,6 @@ const NOTICE_MUTANTS: readonly Mutant[] = [
     what: "a forwarded write waits for a held commit notice",
     tests: NOTICE_TESTS,
     patches: [{
-      file: NOTICES,
       find: `type !== "propose" && `,
       replace: ``,
     }],
@@ -477,7 +435,6 @@ const NOTICE_MUTANTS: readonly Mutant[] = [
       "a forwarded write that had to wait for a fork waits for its notice too",
     tests: ["tests/unit/host/context/executor_test.ts"],
     patches: [{
-      file: "src/host/member/member.ts",
       find: `this.#step(message, clock.now())`,
       replace: `core.step(message, 0)`,
     }],
@@ -503,7 +460,6 @@ const COMMAND_MUTANTS: readonly Mutant[] = [
     what: "member.commands proposes without a session, so a retry runs again",
     tests: BANK_TESTS,
     patches: [{
-      file: "src/rsm/command_codec.ts",
       find: `[...sessionToTuple(session), encodeBatch(batch)]`,
       replace: `[encodeBatch(batch)]`,
     }],
@@ -514,7 +470,6 @@ const COMMAND_MUTANTS: readonly Mutant[] = [
     what: "member.commands retries after a timeout with a new sequence number",
     tests: BANK_TESTS,
     patches: [{
-      file: NAMED_CALLS,
       find: `group.command(own, options)`,
       replace: `group.command(own, options).catch((error) =>
         error.code === "timeout" ? group.command(own, options) : Promise.reject(error))`,
@@ -522,7 +477,6 @@ const COMMAND_MUTANTS: readonly Mutant[] = [
   },
 ];
 
-const IDEMPOTENCY = "src/machines/define/idempotency.ts";
 const KEY_TESTS = ["tests/unit/machines/define/idempotency_test.ts"];
 
 const KEY_MUTANTS: readonly Mutant[] = [
@@ -532,7 +486,6 @@ const KEY_MUTANTS: readonly Mutant[] = [
     what: "a caller gets the stored result of another",
     tests: KEY_TESTS,
     patches: [{
-      file: IDEMPOTENCY,
       find: `digest([caller, idempotencyKey])`,
       replace: `digest([idempotencyKey])`,
     }],
@@ -543,7 +496,6 @@ const KEY_MUTANTS: readonly Mutant[] = [
     what: "a key returns its result for any input",
     tests: BANK_TESTS,
     patches: [{
-      file: IDEMPOTENCY,
       find: `[name, canonicalize(call.input)]`,
       replace: `[name]`,
     }],
@@ -554,7 +506,6 @@ const KEY_MUTANTS: readonly Mutant[] = [
     what: "a key is not kept for its retention",
     tests: BANK_TESTS,
     patches: [{
-      file: IDEMPOTENCY,
       find: `(time + retentionMs) / step`,
       replace: `time / step`,
     }],
@@ -565,7 +516,6 @@ const KEY_MUTANTS: readonly Mutant[] = [
     what: "a leader whose clock is ahead expires all keys",
     tests: KEY_TESTS,
     patches: [{
-      file: IDEMPOTENCY,
       find: `Math.min(now - wallTime, step)`,
       replace: `now - wallTime`,
     }],
@@ -576,7 +526,6 @@ const KEY_MUTANTS: readonly Mutant[] = [
     what: "each term of a leader whose clock is ahead ages the keys",
     tests: KEY_TESTS,
     patches: [{
-      file: IDEMPOTENCY,
       find: `Math.max(-step,`,
       replace: `Math.max(0,`,
     }],
@@ -587,7 +536,6 @@ const KEY_MUTANTS: readonly Mutant[] = [
     what: "one caller can take all the room for keys",
     tests: KEY_TESTS,
     patches: [{
-      file: IDEMPOTENCY,
       find: `if (held > free)`,
       replace: `if (free < 0)`,
     }],
@@ -598,7 +546,6 @@ const KEY_MUTANTS: readonly Mutant[] = [
     what: "expired keys still count against the limit",
     tests: KEY_TESTS,
     patches: [{
-      file: IDEMPOTENCY,
       find: `used -= bytes;`,
       replace: ``,
     }],

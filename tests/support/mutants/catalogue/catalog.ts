@@ -5,14 +5,6 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const BOOTSTRAP = "src/catalog/bootstrap.ts";
-const BUILDER = "src/catalog/draft_builder.ts";
-const CALLS = "src/catalog/catalog.ts";
-const DRAFTS = "src/catalog/drafts.ts";
-const ENTRIES = "src/catalog/entries.ts";
-const GROUPS = "src/catalog/local_groups.ts";
-const MEMBERS = "src/catalog/members.ts";
-const RUNNER = "src/rsm/machine_runner.ts";
 const DELETION_TESTS = ["tests/unit/catalog/deletion_test.ts"];
 const RESTORE_TESTS = ["tests/integration/catalog/group_restore_test.ts"];
 const FORMAT_1_TESTS = ["tests/integration/golden/format_1_test.ts"];
@@ -26,7 +18,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a host takes a later release's catalog entry for a missing one",
     tests: ["tests/unit/catalog/later_release_test.ts"],
     patches: [{
-      file: ENTRIES,
       find: `const stage = this.#parse(STAGE, item);`,
       replace: `const stage = STAGE.safeParse(decodeCbor(item.value)).data;
         if (stage === undefined) return undefined;`,
@@ -37,7 +28,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard,
     what: "a host bootstraps a deleted group while it replays old lists",
     patches: [{
-      file: GROUPS,
       find: `return isCurrent && entry.members.some(`,
       replace: `return entry.members.some(`,
     }],
@@ -47,7 +37,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard,
     what: "a host starts a deleted group while it replays old lists",
     patches: [{
-      file: GROUPS,
       find: `return isCurrent || host.hasGroup(entry.group);`,
       replace: `return true;`,
     }],
@@ -57,7 +46,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard,
     what: "a host without data bootstraps an active group",
     patches: [{
-      file: GROUPS,
       find: `{ join: true, members: moved }`,
       replace: `{ members: catalog.status().conf.addresses }`,
     }],
@@ -67,7 +55,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard,
     what: "a program gets a group that the leader can still give up",
     patches: [{
-      file: GROUPS,
       find: `!isPermanent(entry) || this.#isLoading(entry)`,
       replace: `!("group" in entry) || this.#isLoading(entry)`,
     }],
@@ -77,7 +64,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard,
     what: "a program gets a deleted group while the host replays old lists",
     patches: [{
-      file: CALLS,
       find: `if (this.#groups.followed === null) return undefined;`,
       replace: ``,
     }],
@@ -88,7 +74,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what:
       "a host deletes every group that is missing from its version of the list",
     patches: [{
-      file: GROUPS,
       find: `if (isFinal(fate)) return true;`,
       replace: `if (group > 0) return true;`,
     }],
@@ -98,7 +83,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard,
     what: "a host stops a deleted group, but keeps its data",
     patches: [{
-      file: GROUPS,
       find:
         `await this.options.host.destroyGroup(group, { wholeGroup: true });`,
       replace: ``,
@@ -110,7 +94,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§6.4",
     what: "a name becomes free while its group still has a quorum",
     patches: [{
-      file: GROUPS,
       find: `await member.fence();`,
       replace: ``,
     }],
@@ -121,7 +104,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§6.4",
     what: "a deletion succeeds before the group has committed its fence",
     patches: [{
-      file: CALLS,
       find: `      await this.#untilGone(entry, wait);
     }`,
       replace: `    }`,
@@ -133,7 +115,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§6.4",
     what: "a group accepts writes after its fence",
     patches: [{
-      file: RUNNER,
       find:
         `this.#fence && (control === undefined || control.type === "clear")`,
       replace: `false`,
@@ -145,7 +126,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§6.4",
     what: "a group answers queries after its fence",
     patches: [{
-      file: RUNNER,
       find: `if (this.#fence) throw fenceError(this.#fence, "read");`,
       replace: ``,
     }],
@@ -156,7 +136,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§6.4",
     what: "a snapshot or backup hides the fence",
     patches: [{
-      file: RUNNER,
       find: `this.#fence = restored.fence;`,
       replace: ``,
     }],
@@ -167,7 +146,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§6.4",
     what: "a forced deletion overlooks a host that is cut off",
     patches: [{
-      file: CALLS,
       find: `{ needsAll: true }`,
       replace: `{}`,
     }],
@@ -178,7 +156,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a host takes a listed group of format 1 for one that has ended",
     tests: FORMAT_1_TESTS,
     patches: [{
-      file: ENTRIES,
       find: `if (kept === group) return undefined;`,
       replace: ``,
     }],
@@ -189,7 +166,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a recovery brings back a group that format 1 has deleted",
     tests: FORMAT_1_TESTS,
     patches: [{
-      file: ENTRIES,
       find: `return fateOfIssued(mark.value);`,
       replace: `return undefined;`,
     }],
@@ -200,7 +176,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a recovery drops an unlisted group of format 1, which has no name",
     tests: FORMAT_1_TESTS,
     patches: [{
-      file: "src/recovery/groups/group_names.ts",
       find: `name === null ? this.#guessName(group) : name`,
       replace: `name ?? undefined`,
     }],
@@ -211,7 +186,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§6.4",
     what: "a new cluster waits for the fence of a group that it does not have",
     patches: [{
-      file: ENTRIES,
       find: `stage.stage !== "active" || predatesRecovery`,
       replace: `stage.stage !== "active"`,
     }],
@@ -222,7 +196,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§6.4",
     what: "a creation waits for the hanging start of another group",
     patches: [{
-      file: GROUPS,
       find: `(step.name ?? name) === name &&`,
       replace: ``,
     }],
@@ -233,7 +206,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§6.4",
     what: "a host confirms a forced deletion before its member has stopped",
     patches: [{
-      file: GROUPS,
       find: ` || isForced && step.action === "delete"`,
       replace: ``,
     }],
@@ -244,7 +216,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§6.4",
     what: "a backup lists a deleted group that it does not contain",
     patches: [{
-      file: "src/admin/group_backup.ts",
       find: `if (!missing.every(isIntact)) continue;`,
       replace: ``,
     }],
@@ -254,7 +225,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§6.4",
     what: "`open` does not ask a quorum",
     patches: [{
-      file: CALLS,
       find: `await this.#groups.catchUp(options);`,
       replace: ``,
     }],
@@ -264,7 +234,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§6.4",
     what: "a creation replaces the group that has the name",
     patches: [{
-      file: ENTRIES,
       find: `...names.map((name) => ({ key: NAMES + name, exists: false })),`,
       replace: ``,
     }],
@@ -275,7 +244,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a retry with the same idempotency key changes the catalog again",
     tests: ["tests/unit/catalog/catalog_test.ts"],
     patches: [{
-      file: ENTRIES,
       find: `if: keys.map((key) => ({ key, exists: false })),`,
       replace: ``,
     }],
@@ -285,7 +253,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard,
     what: "a late activation brings back a deleted group or an old attempt",
     patches: [{
-      file: ENTRIES,
       find: `ifUnchanged(entry, [put(entry.name, { stage: "active", group })])`,
       replace: `put(entry.name, { stage: "active", group })`,
     }],
@@ -295,7 +262,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard,
     what: "a late attempt replaces an active group",
     patches: [{
-      file: ENTRIES,
       find: `entry.revision;
   return ifUnchanged(entry, [`,
       replace: `entry.revision;
@@ -307,7 +273,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard,
     what: "a new attempt has the number of the last one",
     patches: [{
-      file: ENTRIES,
       find: `ISSUED_ABOVE + entry.revision`,
       replace: `ISSUED_ABOVE + entry.created`,
     }],
@@ -317,7 +282,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard,
     what: "the leader keeps an initial member that has failed",
     patches: [{
-      file: BOOTSTRAP,
       find: `if (!canSucceed) return`,
       replace: `if (entry.stage === "requested") return`,
     }],
@@ -328,7 +292,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard,
     what: "a new group stores its data on a minority of the voters",
     patches: [{
-      file: BOOTSTRAP,
       find: `chosen.length > voters.length / 2`,
       replace: `true`,
     }],
@@ -339,7 +302,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard,
     what: "a group becomes active before all its initial members have data",
     patches: [{
-      file: BOOTSTRAP,
       find: `members.every(({ matchIndex })`,
       replace: `members.some(({ matchIndex })`,
     }],
@@ -349,7 +311,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§4.1",
     what: "groups keep the members that the catalog has removed",
     patches: [{
-      file: MEMBERS,
       find: `to.removed.includes(id)`,
       replace: `to.removed.includes(-id)`,
     }],
@@ -360,7 +321,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a witness does not start the named groups",
     tests: ["tests/unit/catalog/members_test.ts"],
     patches: [{
-      file: GROUPS,
       find:
         `for (const [name, entry] of changes) this.#backlog.update(name, entry);`,
       replace: ``,
@@ -372,7 +332,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a witness returns to an older list",
     tests: ["tests/unit/catalog/witness_list_test.ts"],
     patches: [{
-      file: "src/catalog/witness_list.ts",
       find: `!update || known !== undefined`,
       replace: `!update`,
     }],
@@ -383,7 +342,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a change waits for a new voter that never returns",
     tests: ["tests/unit/catalog/members_test.ts"],
     patches: [{
-      file: MEMBERS,
       find: `wanted === "voter" ? "staging" : wanted`,
       replace: `wanted`,
     }],
@@ -394,7 +352,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a group drops its old voters before it has new ones",
     tests: ["tests/unit/catalog/members_test.ts"],
     patches: [{
-      file: MEMBERS,
       find: `wanted.length / 2`,
       replace: `0`,
     }],
@@ -404,7 +361,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§4.1",
     what: "a host that lags gives its groups old members",
     patches: [{
-      file: MEMBERS,
       find: `return ready && own?.address`,
       replace: `return own?.address`,
     }],
@@ -414,7 +370,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§4.1",
     what: "`untilRemoved` resolves while a group needs a removed host",
     patches: [{
-      file: CALLS,
       find: `if (!isCurrent || hasRemoved(members)) return true;`,
       replace: `return false;`,
     }],
@@ -426,7 +381,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
       "`untilRemoved` resolves before a group's quorum knows of the removal",
     tests: ["tests/unit/catalog/members_test.ts"],
     patches: [{
-      file: CALLS,
       find: `return !member.confirmRemovals();`,
       replace: `return false;`,
     }],
@@ -438,7 +392,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
       "a removed host that restarts does not resume the groups that need it",
     tests: ["tests/unit/catalog/members_test.ts"],
     patches: [{
-      file: GROUPS,
       find: `this.#overview = overview;`,
       replace: ``,
     }],
@@ -449,7 +402,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§6.4",
     what: "a replaced group still accepts writes",
     patches: [{
-      file: DRAFTS,
       find: `await old.fence();`,
       replace: ``,
     }],
@@ -460,7 +412,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§6.4",
     what: "a restore succeeds before a majority has the data",
     patches: [{
-      file: BUILDER,
       find: `usable.length <= voters.length / 2`,
       replace: `false`,
     }],
@@ -471,7 +422,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§6.4",
     what: "a member that restarts forgets a final backup",
     patches: [{
-      file: RUNNER,
       find: `fence: this.#fence,`,
       replace: ``,
     }],
@@ -482,7 +432,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§6.4",
     what: "a program gets a restored group before its data",
     patches: [{
-      file: GROUPS,
       find: ` || this.#isLoading(entry)`,
       replace: ``,
     }],
@@ -493,7 +442,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§6.4",
     what: "a builder starts a draft whose data is incomplete",
     patches: [{
-      file: GROUPS,
       find: `isCurrent && entry.builder !== catalog.id`,
       replace: `isCurrent && !this.drafts.building.has(entry.group)`,
     }],
@@ -504,7 +452,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§6.4",
     what: "two restores of one backup repeat terms and revisions",
     patches: [{
-      file: BUILDER,
       find: `known + SPARE_TERMS`,
       replace: `term + SPARE_TERMS`,
     }],
@@ -515,7 +462,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§6.4",
     what: "a retried restore discards the writes since the first",
     patches: [{
-      file: "src/catalog/restore.ts",
       find: `if (receipt !== undefined) return`,
       replace: `if (receipt?.revision === -1) return`,
     }],
@@ -526,7 +472,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§6.4",
     what: "a group appears after its name was deleted",
     patches: [{
-      file: ENTRIES,
       find: `drop(draftOf(name)),`,
       replace: ``,
     }],
@@ -537,7 +482,6 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "§6.4",
     what: "a canceled restore blocks its name forever",
     patches: [{
-      file: ENTRIES,
       find: `ifUnchanged({ name, revision: draft.created }, [drop(name)]),`,
       replace: ``,
     }],

@@ -5,9 +5,7 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const CONF_CHANGE = "src/core/conf_change.ts";
 const DECISION = "src/host/startup/discovery/decision.ts";
-const DISCOVERY = "src/host/startup/discovery/discovery.ts";
 const RESPONSES = "src/host/startup/discovery/responses.ts";
 const SEARCH = "src/host/startup/discovery/search.ts";
 
@@ -16,7 +14,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "bootstrap-ignores-silent-hosts",
     what: "a host bootstraps although an initial member does not respond",
     patches: [{
-      file: DECISION,
       find: `if (finding.type !== "empty") return [describe(finding)];`,
       replace: `if (finding.type !== "empty") return [];`,
     }],
@@ -25,7 +22,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "bootstrap-ignores-other-lists",
     what: "a host bootstraps with hosts that list other members",
     patches: [{
-      file: DECISION,
       find: `if (isSame(numberedByAddress(finding.members), own)) return [];`,
       replace: `if (finding.members.length > 0) return [];`,
     }],
@@ -44,7 +40,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     what:
       "a host keeps its own numbers although another host has the option `id`",
     patches: [{
-      file: DECISION,
       find: `return { type: "bootstrap", members };`,
       replace: `return { type: "bootstrap", members: own };`,
     }],
@@ -53,7 +48,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "bootstrap-with-fewer-hosts",
     what: "fewer hosts than `expect` bootstrap a group",
     patches: [{
-      file: SEARCH,
       find: `found.size === seeds.expect`,
       replace: `found.size <= seeds.expect`,
     }],
@@ -62,7 +56,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "bootstrap-with-more-hosts",
     what: "more hosts than `expect` bootstrap a group",
     patches: [{
-      file: SEARCH,
       find: `found.size === seeds.expect`,
       replace: `found.size >= seeds.expect`,
     }],
@@ -80,7 +73,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "search-forgets-group",
     what: "a host that has seen a committed entry offers to bootstrap again",
     patches: [{
-      file: SEARCH,
       find: `this.#hasCommitted ? this.#known : undefined`,
       replace: `undefined`,
     }],
@@ -90,7 +82,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     what:
       "a host never bootstraps after it has seen an entry that is then lost",
     patches: [{
-      file: SEARCH,
       find: `this.#hasCommitted ? this.#known : undefined`,
       replace: `this.#known`,
     }],
@@ -99,7 +90,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "search-asks-only-seeds",
     what: "a host does not find a leader that is not on its list",
     patches: [{
-      file: SEARCH,
       find: `[...addresses, ...this.#known ?? []]`,
       replace: `addresses`,
     }],
@@ -108,7 +98,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "search-chooses-a-cluster",
     what: "a host joins one of two clusters that it finds",
     patches: [{
-      file: DECISION,
       find: `  if (other !== undefined) {
     return wait(`,
       replace: `  if (other !== undefined && false) {
@@ -119,7 +108,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "search-asks-oldest-leader",
     what: "a host asks a leader although it has found a newer one",
     patches: [{
-      file: DECISION,
       find: `right.term - left.term`,
       replace: `left.term - right.term`,
     }],
@@ -128,7 +116,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "probe-hides-uncommitted",
     what: "a member claims to be empty until it knows of a commit",
     patches: [{
-      file: RESPONSES,
       find: `if (lastIndex === 0)`,
       replace: `if (commitIndex === 0)`,
     }],
@@ -137,7 +124,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "join-ignores-version",
     what: "a leader accepts a delayed request to join",
     patches: [{
-      file: RESPONSES,
       find: `  const { storageId, version } = applicant;`,
       replace: `  const { storageId } = applicant;
   const { version } = member.status().conf;`,
@@ -156,7 +142,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "join-ignores-removal",
     what: "a removed address joins again by itself",
     patches: [{
-      file: RESPONSES,
       find: `conf.removedAddresses?.includes(address) === true`,
       replace: `false`,
     }],
@@ -174,7 +159,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "join-retry-of-any-disk",
     what: "an empty disk gets the id of a non-voter that had another disk",
     patches: [{
-      file: RESPONSES,
       find: `owner === storageId &&`,
       replace: `owner !== undefined &&`,
     }],
@@ -183,7 +167,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "join-retry-of-voter",
     what: "a voter that has lost its log but not its storage keeps its id",
     patches: [{
-      file: RESPONSES,
       find: ` && !conf.voters.includes(old.id)`,
       replace: ``,
     }],
@@ -192,7 +175,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "join-retry-replaces",
     what: "each retry of a request to join gets a new id",
     patches: [{
-      file: RESPONSES,
       find: `owner === storageId &&`,
       replace: `false &&`,
     }],
@@ -202,7 +184,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     what:
       "an empty disk gets the id of a voter whose disk is not registered yet",
     patches: [{
-      file: RESPONSES,
       find: ` && old.role === "staging"`,
       replace: ``,
     }],
@@ -212,7 +193,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     what:
       "an empty disk gets the id of a staging member that has acknowledged entries",
     patches: [{
-      file: RESPONSES,
       find: `old.matchIndex === 0`,
       replace: `true`,
     }],
@@ -221,7 +201,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "join-ignores-admission",
     what: "a host does not get the id that `admit` has returned",
     patches: [{
-      file: RESPONSES,
       find: `owner === undefined &&`,
       replace: `false &&`,
     }],
@@ -230,7 +209,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "join-replaces-live-member",
     what: "a leader replaces a member that has just responded",
     patches: [{
-      file: RESPONSES,
       find: `(old.lastContactMs ?? Infinity) < electionMs`,
       replace: `electionMs < 0`,
     }],
@@ -239,7 +217,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "join-replaces-waking-member",
     what: "a leader replaces a quiesced member before it can respond",
     patches: [{
-      file: RESPONSES,
       find: `if (wasQuiesced)`,
       replace: `if (wasQuiesced && electionMs < 0)`,
     }],
@@ -248,7 +225,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "join-forgets-role",
     what: "a learner or a witness returns as a voter",
     patches: [{
-      file: RESPONSES,
       find: `old.role === "voter" ? "staging" : old.role`,
       replace: `"staging"`,
     }],
@@ -266,7 +242,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "outrun-member-waits",
     what: "an initial member waits forever although others have bootstrapped",
     patches: [{
-      file: DECISION,
       find: `clusterId !== conf.clusterId`,
       replace: `clusterId < 0`,
     }],
@@ -276,7 +251,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     what:
       "a member that has not voted keeps initial members that DNS no longer shows",
     patches: [{
-      file: DECISION,
       find: `isSame(own, members) ? undefined`,
       replace: `own.length > 0 ? undefined`,
     }],
@@ -285,7 +259,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "voter-follows-dns",
     what: "a member that has voted starts again with other initial members",
     patches: [{
-      file: DECISION,
       find: `term > 0 || members.length === 0`,
       replace: `members.length === 0`,
     }],
@@ -294,7 +267,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "stranded-member-restarts",
     what: "a member that has stopped in a dead end starts in it again",
     patches: [{
-      file: DISCOVERY,
       find: `|| !isInDoubt) return false;`,
       replace: `|| isInDoubt || !isInDoubt) return false;`,
     }],
@@ -304,7 +276,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     what:
       "a member that has neither voted nor stored entries does not search again",
     patches: [{
-      file: "src/host/startup/first_start.ts",
       find: `stored !== undefined && !isBlank(stored)) return stored.id`,
       replace: `stored !== undefined) return stored.id`,
     }],
@@ -313,7 +284,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "removed-address-forgotten",
     what: "a configuration does not record the address of a removed member",
     patches: [{
-      file: CONF_CHANGE,
       find: `if (address !== undefined) draft.removedAddresses.push(address);`,
       replace: ``,
     }],
@@ -322,7 +292,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "removed-address-kept",
     what: "an address stays barred although a member has it again",
     patches: [{
-      file: CONF_CHANGE,
       find: `.filter((address) => !used.has(address))`,
       replace: ``,
     }],
@@ -331,7 +300,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "replacement-shares-address",
     what: "a new witness cannot take the address of the one that it replaces",
     patches: [{
-      file: "src/core/validate_change.ts",
       find: ` && !isRemoved(other.id)`,
       replace: ``,
     }],

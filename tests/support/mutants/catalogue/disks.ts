@@ -5,11 +5,6 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const ELECTION = "src/core/election.ts";
-const PROGRESS = "src/core/progress.ts";
-const RAFT = "src/core/raft.ts";
-const REPLICATION = "src/core/replication.ts";
-
 /**
  * Bugs in the rules for initial members with an empty disk. Such an initial
  * member may have lost an earlier disk.
@@ -20,7 +15,6 @@ const EMPTIED: readonly Mutant[] = [
     hazard: "H80",
     what: "a majority of empty initial members elects a first leader",
     patches: [{
-      file: ELECTION,
       find: `? tracker.unanimousResult()`,
       replace: `? tracker.voteResult()`,
     }],
@@ -31,7 +25,6 @@ const EMPTIED: readonly Mutant[] = [
     what: "a first leader that has lost its disk is elected in its old term",
     tests: ["tests/unit/core/membership/disk_test.ts"],
     patches: [{
-      file: ELECTION,
       find: `message.from && !needsAllVotes(raft);`,
       replace: `message.from;`,
     }],
@@ -43,7 +36,6 @@ const EMPTIED: readonly Mutant[] = [
       "an initial member with an empty disk votes for a candidate that has entries",
     tests: ["tests/unit/core/membership/disk_test.ts"],
     patches: [{
-      file: ELECTION,
       find: `const grant = canVote && canCompareLogs &&`,
       replace: `const grant = canVote &&`,
     }],
@@ -55,7 +47,6 @@ const EMPTIED: readonly Mutant[] = [
       "an initial member that may have lost its disk campaigns with a partial log",
     tests: ["tests/unit/core/membership/disk_test.ts"],
     patches: [{
-      file: RAFT,
       find: `!(this.mayHaveLostLog && this.log.lastIndex > 0) &&`,
       replace: ``,
     }],
@@ -67,7 +58,6 @@ const EMPTIED: readonly Mutant[] = [
       "an initial member with an empty disk counts as recovered after one entry",
     tests: ["tests/unit/core/membership/disk_test.ts"],
     patches: [{
-      file: REPLICATION,
       find:
         `if (holdsTerm && matched >= leaderCommit) raft.mayHaveLostLog = false;`,
       replace: `if (holdsTerm || matched > 0) raft.mayHaveLostLog = false;`,
@@ -83,7 +73,6 @@ const LOST: readonly Mutant[] = [
     what: "a leader never notices that a member has lost its log",
     tests: ["tests/unit/core/membership/disk_test.ts"],
     patches: [{
-      file: PROGRESS,
       find: `return this.loss === "proven";`,
       replace: `return false;`,
     }],
@@ -95,7 +84,6 @@ const LOST: readonly Mutant[] = [
       "a leader does not pause between probes of a member that lost its log",
     tests: ["tests/unit/core/membership/disk_test.ts"],
     patches: [{
-      file: REPLICATION,
       find: `if (progress.maybeDeny(index, message.recheck === true)) {`,
       replace: `if (index < 0) {`,
     }],
@@ -106,7 +94,6 @@ const LOST: readonly Mutant[] = [
     what: "a leader concludes from one rejection that a member lost its log",
     tests: ["tests/unit/core/membership/disk_test.ts"],
     patches: [{
-      file: PROGRESS,
       find: `this.loss = "suspected";`,
       replace: `this.loss = "proven";`,
     }],
@@ -117,7 +104,6 @@ const LOST: readonly Mutant[] = [
     what: "a leader takes copies of one rejection as proof of a lost log",
     tests: ["tests/unit/core/replication_replayed_rejection_test.ts"],
     patches: [{
-      file: PROGRESS,
       find: `else if (isRecheck) this.loss = "proven";`,
       replace: `else this.loss = "proven";`,
     }],

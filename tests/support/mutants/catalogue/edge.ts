@@ -15,7 +15,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "each attempt of a write has a session of its own",
     tests: ["tests/unit/durable_object/simulation_test.ts"],
     patches: [{
-      file: "src/rpc/calls.ts",
       find: `member.session(call.client)`,
       replace: `member.session()`,
     }],
@@ -26,7 +25,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a refused retry hides an attempt that may have committed",
     tests: ["tests/unit/durable_object/worker_test.ts"],
     patches: [{
-      file: "src/rpc/failover.ts",
       find: `this.#mayHaveRun ||= `,
       replace: `this.#mayHaveRun = `,
     }],
@@ -36,7 +34,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     hazard: "H107",
     what: "an object hibernates without an alarm for its timers",
     patches: [{
-      file: "src/durable_object/alarm.ts",
       find: `isLate || isEarly`,
       replace: `isEarly`,
     }],
@@ -47,7 +44,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "an object hibernates although one of its tasks is running",
     tests: ["tests/unit/durable_object/simulation_test.ts"],
     patches: [{
-      file: "src/machines/define/machine.ts",
       find: `isPersistent = !this.#tasks.isBusy`,
       replace: `isPersistent = true`,
     }],
@@ -57,7 +53,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     hazard: "H107",
     what: "an object keeps waking although its machine has no work",
     patches: [{
-      file: "src/durable_object/alarm.ts",
       find: `isLate || isEarly && !isProvisional`,
       replace: `isLate`,
     }],
@@ -68,7 +63,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "two callers with the same nonce share a session",
     tests: ["tests/integration/rpc/rpc_test.ts"],
     patches: [{
-      file: "src/rpc/admitted_calls.ts",
       find: `[caller, once.nonce]`,
       replace: `[once.nonce]`,
     }],
@@ -79,7 +73,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "one copy of a repeated request vouches for all",
     tests: ["tests/integration/rpc/rpc_test.ts"],
     patches: [{
-      file: "src/rpc/shared_request.ts",
       find:
         `(code === "forbidden" || code === "invalidCommand" || isOversized)`,
       replace: `error.outcome === "notAppended"`,
@@ -91,7 +84,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a feed that fails before its first event skips events",
     tests: ["tests/integration/rpc/rpc_test.ts"],
     patches: [{
-      file: "src/rpc/http_feed.ts",
       find: `after = id ?? after;`,
       replace: `if (event === undefined) after = id;`,
     }],
@@ -102,7 +94,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "streams take the connections that calls need",
     tests: ["tests/integration/rpc/many_streams_test.ts"],
     patches: [{
-      file: "src/rpc/stream_pools.ts",
       find: `if (this.isFull) this.#waiting.add(admit);`,
       replace: `if (this.hasWaiters) this.#waiting.add(admit);`,
     }],
@@ -113,7 +104,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a stream asks a second member without a slot for that request",
     tests: ["tests/integration/rpc/many_streams_test.ts"],
     patches: [{
-      file: "src/rpc/stream_turns.ts",
       find: `if (!mustBorrow) return`,
       replace: `if (mustBorrow || own.isFull) return`,
     }],
@@ -124,7 +114,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a stream never gives way to a waiting one",
     tests: ["tests/integration/rpc/many_streams_test.ts"],
     patches: [{
-      file: "src/rpc/stream_turns.ts",
       find: `pools.some((pool) => pool.hasWaiters)`,
       replace: `false`,
     }],
@@ -135,7 +124,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a live query waits for a slot without a deadline",
     tests: ["tests/integration/rpc/many_streams_test.ts"],
     patches: [{
-      file: "src/rpc/stream_turns.ts",
       find: `hold(signal), timeoutMs,`,
       replace: `hold(signal), Infinity,`,
     }],
@@ -146,7 +134,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "streams over HTTP/1.1 count against the limit of HTTP/2",
     tests: ["tests/integration/rpc/many_streams_test.ts"],
     patches: [{
-      file: "src/rpc/stream_turns.ts",
       find: `unneeded.abort();`,
       replace: `void unneeded;`,
     }],
@@ -157,7 +144,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a remote query is not linearizable by default",
     tests: SIMULATED,
     patches: [{
-      file: "src/rpc/admitted_calls.ts",
       find: `{ consistency, once, `,
       replace: `{ consistency = "stale", once, `,
     }],
@@ -168,7 +154,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a late copy of a forgotten call runs again",
     tests: SIMULATED,
     patches: [{
-      file: "src/rpc/admitted_calls.ts",
       find: `proposeAll(run, calls, once)`,
       replace: `proposeAll(run, calls, typeof once !== "object" ? once : {
         nonce: once.nonce,
@@ -182,7 +167,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a call whose response is lost fails with notAppended",
     tests: SIMULATED,
     patches: [{
-      file: "src/rpc/failover.ts",
       find: `this.#answered(attempt, { error });`,
       replace: `if (outcome === undefined) this.#answered(attempt, { error });
     else {
@@ -190,7 +174,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
       this.#reject(withOutcome(error, "notAppended"));
     }`,
     }, {
-      file: "src/rpc/shared_request.ts",
       find: `this.#sentCount > 0 && isRaftError(thrown)`,
       replace: `false`,
     }],
@@ -201,7 +184,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a call that one member has refused moves to a new session",
     tests: SIMULATED,
     patches: [{
-      file: "src/rpc/shared_request.ts",
       find: `if (result === null) returned.push(call);`,
       replace: `const isRefused = result?.error?.outcome === "notAppended" &&
         result.error.code === "unknownCommand";
@@ -214,7 +196,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a copy that admits other calls than the first one is refused",
     tests: SIMULATED,
     patches: [{
-      file: "src/rsm/speculation.ts",
       find: `session?.nonce === BATCH_NONCE ? 0 : digestValue(command)`,
       replace: `digestValue(command)`,
     }],
@@ -225,11 +206,9 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "the positions in a session depend on which calls a copy admits",
     tests: SIMULATED,
     patches: [{
-      file: "src/rpc/admitted_calls.ts",
       find: `calls.map((call) => call?.caller === caller ? call : null)`,
       replace: `calls.filter((call) => call?.caller === caller)`,
     }, {
-      file: "src/rpc/admitted_calls.ts",
       find: `proposals.set(caller, proposal);`,
       replace: `proposals.set(caller, proposal);
     at = calls.slice(0, at).filter((call) => call?.caller === caller).length;`,
@@ -241,7 +220,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a call travels with the headers of another user",
     tests: SIMULATED,
     patches: [{
-      file: "src/rpc/http_client.ts",
       find: `\${consistency} \${headersKey}`,
       replace: `\${consistency}`,
     }],
@@ -252,7 +230,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "all calls of a request run under the first one's identity",
     tests: SIMULATED,
     patches: [{
-      file: "src/rpc/server.ts",
       find: `calls.run(admissions, fields, isCbor)`,
       replace: `calls.run(
           admissions.map((it) => isAdmitted(it) ? { ...it, caller } : it),
@@ -267,7 +244,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a slow authorize holds up the other calls of its request",
     tests: ["tests/integration/rpc/slow_authorize_test.ts"],
     patches: [{
-      file: "src/rpc/shared_request.ts",
       find: `acceptsParts: !isLoneRetry`,
       replace: `acceptsParts: isLoneRetry`,
     }],
@@ -278,7 +254,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a call that waits in the queue of authorize joins it again",
     tests: ["tests/integration/rpc/busy_authorize_test.ts"],
     patches: [{
-      file: "src/rpc/pending_decisions.ts",
       find: `if (tookMs >= MAX_LAG_MS) progress.record(this.#arrivedAt, now);`,
       replace: ``,
     }],
@@ -289,7 +264,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "calls that are about to time out keep the queue of authorize full",
     tests: ["tests/integration/rpc/busy_authorize_test.ts"],
     patches: [{
-      file: "src/rpc/failover.ts",
       find: `heartbeatAt + HEARTBEAT_TIMEOUT_MS`,
       replace: `(heartbeatAt + deadline) / 2`,
     }],
@@ -300,7 +274,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "heartbeats keep a client at a member whose authorize hangs",
     tests: ["tests/integration/rpc/busy_authorize_test.ts"],
     patches: [{
-      file: "src/rpc/pending_decisions.ts",
       find: `if (slot * SLOT_MS <= arrivedAt) latest`,
       replace: `latest`,
     }],
@@ -322,7 +295,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "the results of late commands have no common limit",
     tests: ["tests/integration/rpc/slow_authorize_test.ts"],
     patches: [{
-      file: "src/rpc/admitted_calls.ts",
       find: `if (!fits(outcome)) return DEFERRED;`,
       replace: ``,
     }],
@@ -333,7 +305,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a failed call waits for the undecided ones before its retry",
     tests: ["tests/integration/rpc/slow_authorize_test.ts"],
     patches: [{
-      file: "src/rpc/shared_request.ts",
       find: `this.#branch((at) => failures.has(at));`,
       replace: ``,
     }],
@@ -344,7 +315,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a call fails with the error of another call in its request",
     tests: ["tests/integration/rpc/shared_requests_test.ts"],
     patches: [{
-      file: "src/rpc/shared_request.ts",
       find: `failures.get(at)?.error.message !== failure.error.message`,
       replace: `false`,
     }],
@@ -355,14 +325,12 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a late copy of a keyed call runs after another has met a bug",
     tests: SIMULATED,
     patches: [{
-      file: "src/rpc/admitted_calls.ts",
       find: `const { caller } = call;`,
       replace: `const { caller } = call;
     if (call.idempotencyKey !== undefined) {
       return run<Reply>({ type: "command", command: call }).then(describeOutcome);
     }`,
     }, {
-      file: "src/rpc/admitted_calls.ts",
       find: `call?.caller === caller ? call`,
       replace: `call?.caller === caller && !call.idempotencyKey ? call`,
     }],
@@ -373,7 +341,6 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a retry fails with notAppended although its key has a result",
     tests: ["tests/integration/rpc/shared_requests_test.ts"],
     patches: [{
-      file: "src/rpc/shared_request.ts",
       find: `isFinal ? error : withKeyOutcome(call.sent, error)`,
       replace: `error`,
     }],

@@ -5,12 +5,8 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const EXECUTOR = "src/host/context/executor.ts";
 const SPECULATION = "src/rsm/speculation.ts";
-const UPGRADES = "src/host/context/upgrades.ts";
 const upgradeTests = ["tests/unit/host/context/upgrades_test.ts"];
-const FORK = "src/machines/define/leader/fork_state.ts";
-const PROPOSALS = "src/host/writes/proposals.ts";
 const bankTests = ["tests/integration/simulator/runs/bank_test.ts"];
 const slowTests = ["tests/unit/machines/define/leader/slow_handlers_test.ts"];
 const tests = ["tests/unit/host/context/executor_test.ts"];
@@ -23,7 +19,6 @@ export const EFFECTS: readonly Mutant[] = [
     what: "a leader forks a machine that is missing entries of its log",
     tests: bankTests,
     patches: [{
-      file: EXECUTOR,
       find:
         `return !this.#hasFork && appliedIndex < this.#parts.core.lastIndex;`,
       replace: `return appliedIndex < 0;`,
@@ -35,7 +30,6 @@ export const EFFECTS: readonly Mutant[] = [
     what: "a leader uses the fork of an earlier leadership",
     tests: bankTests,
     patches: [{
-      file: EXECUTOR,
       find: `return role === "leader" && this.#speculation?.term === term;`,
       replace: `return this.#speculation !== undefined;`,
     }],
@@ -46,7 +40,6 @@ export const EFFECTS: readonly Mutant[] = [
     what: "a fork keeps effects that the core has not appended",
     tests: bankTests,
     patches: [{
-      file: EXECUTOR,
       find: `if (isRefused || !this.#speculation?.isInSync)`,
       replace: `if (!this.#speculation?.isInSync)`,
     }],
@@ -57,7 +50,6 @@ export const EFFECTS: readonly Mutant[] = [
     what: "a leader appends effects at other indexes than their handlers saw",
     tests: slowTests,
     patches: [{
-      file: EXECUTOR,
       find: `this.#paused.first.index <= lastIndex`,
       replace: `lastIndex < 0`,
     }],
@@ -68,7 +60,6 @@ export const EFFECTS: readonly Mutant[] = [
     what: "a leader sends no heartbeat until it has executed a whole chunk",
     tests: slowTests,
     patches: [{
-      file: EXECUTOR,
       find: `if (!engine.budget.hasTime) break;`,
       replace: ``,
     }],
@@ -79,7 +70,6 @@ export const EFFECTS: readonly Mutant[] = [
     what: "a fork keeps the writes of a request that failed halfway",
     tests,
     patches: [{
-      file: SPECULATION,
       find: `this.#isInSync = false;
     return refuse(`,
       replace: `return refuse(`,
@@ -113,12 +103,10 @@ export const EFFECTS: readonly Mutant[] = [
     what: "a leader reports a refusal before the writes that caused it commit",
     tests,
     patches: [{
-      file: PROPOSALS,
       find: `export class Proposals`,
       replace: `import { decodeEntry } from "../../rsm/command_codec.ts";
 export class Proposals`,
     }, {
-      file: PROPOSALS,
       find:
         `this.#markAppended(chunk.slice(0, entries.length), "queued", outcome);`,
       replace:
@@ -138,7 +126,6 @@ export class Proposals`,
       "a fork that starts again from the store forgets its oldest pending effect",
     tests: bankTests,
     patches: [{
-      file: FORK,
       find: `index > lastIndex)`,
       replace: `index > lastIndex + 1)`,
     }],
@@ -149,7 +136,6 @@ export class Proposals`,
     what: "a timer that has failed once stays in the state after it has fired",
     tests: bankTests,
     patches: [{
-      file: "src/machines/define/timers/timers.ts",
       find: `this.#finish(timer);\n    return timer;`,
       replace:
         `if (timer.failures === 0) this.#finish(timer);\n    return timer;`,
@@ -161,7 +147,6 @@ export class Proposals`,
     what: "a command stores a row that its schema refuses",
     tests: ["tests/unit/machines/define/state/row_schemas_test.ts"],
     patches: [{
-      file: "src/machines/define/state/transaction.ts",
       find: `validate?.(key, copy.value);`,
       replace: `void validate;`,
     }],
@@ -172,7 +157,6 @@ export class Proposals`,
     what: "the leader's view repeats the renames of an upgrade",
     tests: ["tests/unit/machines/define/state/row_schemas_test.ts"],
     patches: [{
-      file: "src/machines/define/leader/fork_state.ts",
       find: `writes.slice(this.#upgrade.length)`,
       replace: `writes`,
     }],
@@ -183,7 +167,6 @@ export class Proposals`,
     what: "a migration may collect the rest of a row and forget it",
     tests: ["tests/unit/machines/define/state/row_schemas_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/row_migration.ts",
       find: `isEnumerating = true;`,
       replace: `isEnumerating = false;`,
     }],
@@ -194,7 +177,6 @@ export class Proposals`,
     what: "a row that the new version has written is converted once more",
     tests: bankTests,
     patches: [{
-      file: "src/machines/define/state/transaction.ts",
       find: `version > record.revision &&`,
       replace: `version >= record.revision &&`,
     }],
@@ -205,7 +187,6 @@ export class Proposals`,
     what: "a leader executes a whole chunk, however large its effects are",
     tests,
     patches: [{
-      file: SPECULATION,
       find: `this.#isInSync && chunk.bytes < maxEntryBytes`,
       replace: `this.#isInSync`,
     }],
@@ -216,7 +197,6 @@ export class Proposals`,
     what: "a newer leader executes requests while an older voter is alive",
     tests: upgradeTests,
     patches: [{
-      file: UPGRADES,
       find: `if (successors.length > 0 && hasTimeLeft) return true;`,
       replace: ``,
     }],
@@ -227,7 +207,6 @@ export class Proposals`,
     what: "a new leader takes a voter that has not responded yet for gone",
     tests: upgradeTests,
     patches: [{
-      file: UPGRADES,
       find: `ticks < electionTicks && this.#eligible.some(isUnheard)`,
       replace: `ticks < 0 && this.#eligible.some(isUnheard)`,
     }],
@@ -238,7 +217,6 @@ export class Proposals`,
     what: "an old release applies a command that its schema refuses",
     tests: ["tests/unit/host/member/unknown_commands_test.ts"],
     patches: [{
-      file: "src/rsm/machine_runner.ts",
       find: `if (!isOnDisk) this.#assertAccepted(decoded.command);`,
       replace: ``,
     }],
@@ -249,7 +227,6 @@ export class Proposals`,
     what: "a read that waited for an upgrade is answered by the older release",
     tests: upgradeTests,
     patches: [{
-      file: "src/rsm/machine_runner.ts",
       find: `if (outdated !== undefined) throw outdated;`,
       replace: ``,
     }],

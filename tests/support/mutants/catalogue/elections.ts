@@ -5,15 +5,6 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const ELECTION = "src/core/election.ts";
-const FAILOVER = "src/core/failover.ts";
-const RAFT = "src/core/raft.ts";
-const RAFT_LOG = "src/core/raft_log.ts";
-const RAW_NODE = "src/core/raw_node.ts";
-const STEP = "src/core/step.ts";
-const TICK = "src/core/tick.ts";
-const TRACKER = "src/core/tracker.ts";
-
 /** Bugs in granting, storing and counting votes. */
 const VOTES: readonly Mutant[] = [
   {
@@ -21,7 +12,6 @@ const VOTES: readonly Mutant[] = [
     hazard: "H01",
     what: "a member sends its vote before the vote is on disk",
     patches: [{
-      file: ELECTION,
       find: `raft.sendAfterPersist({
     type: pre ?`,
       replace: `raft.send({
@@ -33,7 +23,6 @@ const VOTES: readonly Mutant[] = [
     hazard: "§3.8",
     what: "a candidate asks for votes before its term and log are on disk",
     patches: [{
-      file: ELECTION,
       find: `raft.sendAfterPersist({
       type: "requestVote",`,
       replace: `raft.send({
@@ -45,7 +34,6 @@ const VOTES: readonly Mutant[] = [
     hazard: "H01, H19",
     what: "a candidate counts its own vote before the vote is on disk",
     patches: [{
-      file: ELECTION,
       find: `raft.sendAfterPersist({
         type: kind === "preVote"`,
       replace: `handleVoteResponse(raft, {
@@ -58,7 +46,6 @@ const VOTES: readonly Mutant[] = [
     what: "a member that refuses its vote restarts its election timeout",
     tests: ["tests/unit/core/election_test.ts"],
     patches: [{
-      file: STEP,
       find: "raft.electionElapsed = electionElapsed;",
       replace: "void electionElapsed;",
     }],
@@ -68,7 +55,6 @@ const VOTES: readonly Mutant[] = [
     hazard: "H59",
     what: "a member does not write its vote to disk if the term is unchanged",
     patches: [{
-      file: RAW_NODE,
       find: `last.term !== term || last.vote !== vote ||`,
       replace: `last.term !== term ||`,
     }],
@@ -78,7 +64,6 @@ const VOTES: readonly Mutant[] = [
     hazard: "H59",
     what: "a write of only the term and the vote is not flushed",
     patches: [{
-      file: RAW_NODE,
       find: `changesLog || changesTermOrVote ||`,
       replace: `changesLog ||`,
     }],
@@ -89,7 +74,6 @@ const VOTES: readonly Mutant[] = [
     what:
       "a member forgets its vote when it becomes a follower in the same term",
     patches: [{
-      file: RAFT,
       find: `this.#reset(term);
     this.role = "follower";`,
       replace: `this.#reset(term);
@@ -102,7 +86,6 @@ const VOTES: readonly Mutant[] = [
     hazard: "H01",
     what: "a member forgets its vote when it restarts",
     patches: [{
-      file: RAFT,
       find: `this.vote = restored.hardState.vote;`,
       replace: `this.vote = null;`,
     }],
@@ -112,7 +95,6 @@ const VOTES: readonly Mutant[] = [
     hazard: "§3.4",
     what: "a member votes for several candidates in the same term",
     patches: [{
-      file: ELECTION,
       find: `mayRepeat || isUndecided`,
       replace: `message.type === "requestVote" || isUndecided`,
     }],
@@ -122,7 +104,6 @@ const VOTES: readonly Mutant[] = [
     hazard: "H14",
     what: "a member refuses a repeated vote request of the candidate it chose",
     patches: [{
-      file: ELECTION,
       find: `mayRepeat || isUndecided`,
       replace: `isUndecided`,
     }],
@@ -132,7 +113,6 @@ const VOTES: readonly Mutant[] = [
     hazard: "§3.6.1",
     what: "a member votes for a shorter log if both logs end in the same term",
     patches: [{
-      file: RAFT_LOG,
       find: `(id.term === lastTerm && id.index >= this.runs.lastIndex)`,
       replace: `id.term === lastTerm`,
     }],
@@ -142,7 +122,6 @@ const VOTES: readonly Mutant[] = [
     hazard: "§3.6.1",
     what: "a member votes for a longer log even if it ends in an older term",
     patches: [{
-      file: RAFT_LOG,
       find: `return id.term > lastTerm ||
       (id.term === lastTerm && id.index >= this.runs.lastIndex);`,
       replace: `return id.term > lastTerm || id.index >= this.runs.lastIndex;`,
@@ -154,20 +133,17 @@ const VOTES: readonly Mutant[] = [
     what: "a candidate counts two responds of one member as two votes",
     patches: [
       {
-        file: TRACKER,
         find: `readonly votes: Map<MemberId, boolean> = new Map();`,
         replace: `readonly votes: Map<MemberId, boolean> = new Map();
   #grants = 0;`,
       },
       {
-        file: TRACKER,
         find: `if (!this.votes.has(id)) this.votes.set(id, granted);`,
         replace: `if (this.votes.size === 0) this.#grants = 0;
     if (granted) this.#grants++;
     this.votes.set(id, granted);`,
       },
       {
-        file: TRACKER,
         find:
           `return jointVote(voters, votersOutgoing, (id) => this.votes.get(id));`,
         replace: `if (this.#grants > voters.length / 2) return "won";
@@ -180,7 +156,6 @@ const VOTES: readonly Mutant[] = [
     hazard: "H03",
     what: "a candidate counts a late pre-vote as a vote",
     patches: [{
-      file: ELECTION,
       find: `const pre = message.type === "requestPreVoteResponse";
   if (raft.role !== (pre ? "preCandidate" : "candidate")) return;`,
       replace: `const pre = raft.role === "preCandidate";
@@ -193,12 +168,10 @@ const VOTES: readonly Mutant[] = [
     what: "a candidate asks learners for votes and counts their responses",
     patches: [
       {
-        file: ELECTION,
         find: `for (const to of allVoters(raft.tracker.conf)) {`,
         replace: `for (const to of raft.tracker.members) {`,
       },
       {
-        file: TRACKER,
         find:
           `return jointVote(voters, votersOutgoing, (id) => this.votes.get(id));`,
         replace: `return jointVote(
@@ -214,7 +187,6 @@ const VOTES: readonly Mutant[] = [
     hazard: "H12",
     what: "a learner campaigns to become leader",
     patches: [{
-      file: RAFT,
       find: `return isVoter(conf, this.id) &&`,
       replace: `return this.tracker.progress.has(this.id) &&`,
     }],
@@ -228,7 +200,6 @@ const TERMS: readonly Mutant[] = [
     hazard: "§9.6, H09",
     what: "a pre-vote request raises the term of the receiver",
     patches: [{
-      file: STEP,
       find: `if (isNew && message.type === "requestVote") {`,
       replace: `if (isNew) {`,
     }],
@@ -238,7 +209,6 @@ const TERMS: readonly Mutant[] = [
     hazard: "§4.2.3, H09",
     what: "a member responds to candidates although it has a live leader",
     patches: [{
-      file: STEP,
       find: `return raft.electionElapsed < electionTicks;`,
       replace: `return raft.electionElapsed < 0;`,
     }],
@@ -249,7 +219,6 @@ const TERMS: readonly Mutant[] = [
     what: "members that campaign at the same time split the votes",
     tests: ["tests/unit/core/failover_test.ts"],
     patches: [{
-      file: FAILOVER,
       find:
         `if (role !== "preCandidate" || !profile.fastFailover) return true;`,
       replace: `if (role !== null) return true;`,
@@ -260,7 +229,6 @@ const TERMS: readonly Mutant[] = [
     hazard: "H05",
     what: "a member keeps its old leader when it becomes a pre-candidate",
     patches: [{
-      file: RAFT,
       find: `this.role = "preCandidate";
     this.leader = null;`,
       replace: `this.role = "preCandidate";`,
@@ -271,7 +239,6 @@ const TERMS: readonly Mutant[] = [
     hazard: "H04",
     what: "a pre-candidate ignores the higher term in a refusal",
     patches: [{
-      file: STEP,
       find: `if (message.reject) raft.becomeFollower(message.term, null);
       return;`,
       replace: `return;`,
@@ -282,7 +249,6 @@ const TERMS: readonly Mutant[] = [
     hazard: "H04",
     what: "a member does not respond to a pre-vote request of an older term",
     patches: [{
-      file: STEP,
       find: `case "requestPreVote":
       raft.sendAfterPersist({`,
       replace: `case "requestPreVote":
@@ -295,7 +261,6 @@ const TERMS: readonly Mutant[] = [
     hazard: "H04, H05",
     what: "a member does not tell the leader of an older term the new term",
     patches: [{
-      file: STEP,
       find: `if (!config.checkQuorum && !config.preVote) {
         if (leader !== null || !profile.mixedSettings) return;
       }`,
@@ -307,7 +272,6 @@ const TERMS: readonly Mutant[] = [
     hazard: "H18",
     what: "a member keeps its term when a response contains a higher term",
     patches: [{
-      file: STEP,
       find: `default:
       raft.becomeFollower(message.term, null);
       return;`,
@@ -320,7 +284,6 @@ const TERMS: readonly Mutant[] = [
     hazard: "§3.4",
     what: "a candidate does not follow the leader that won its term",
     patches: [{
-      file: STEP,
       find: `raft.becomeFollower(message.term, message.from);
       return stepFollower(raft, message);`,
       replace: `return "accepted";`,
@@ -331,7 +294,6 @@ const TERMS: readonly Mutant[] = [
     hazard: "H08",
     what: "a leader accepts a request to campaign",
     patches: [{
-      file: ELECTION,
       find: `if (raft.role === "leader" || !raft.promotable) return false;`,
       replace: `if (!raft.promotable) return false;`,
     }],
@@ -341,7 +303,6 @@ const TERMS: readonly Mutant[] = [
     hazard: "H16",
     what: "all members have the same election timeout",
     patches: [{
-      file: RAFT,
       find: `this.electionTimeout = electionTicks +
       Math.floor(this.#random() * electionTicks);`,
       replace: `this.electionTimeout = electionTicks;`,
@@ -352,7 +313,6 @@ const TERMS: readonly Mutant[] = [
     hazard: "H16",
     what: "a member keeps its first election timeout forever",
     patches: [{
-      file: RAFT,
       find: `this.heartbeatElapsed = 0;
     this.drawElectionTimeout();`,
       replace: `this.heartbeatElapsed = 0;`,
@@ -363,7 +323,6 @@ const TERMS: readonly Mutant[] = [
     hazard: "§3.4",
     what: "a message from the leader does not reset the election timer",
     patches: [{
-      file: STEP,
       find: `raft.electionElapsed = 0;
   raft.leader = leader;`,
       replace: `raft.leader = leader;`,
@@ -374,7 +333,6 @@ const TERMS: readonly Mutant[] = [
     hazard: "H77",
     what: "a member campaigns before it applies a committed membership change",
     patches: [{
-      file: ELECTION,
       find:
         `if (raft.log.mayHoldUnappliedConf || raft.isStalled) return false;`,
       replace: `if (raft.isStalled) return false;`,
@@ -385,7 +343,6 @@ const TERMS: readonly Mutant[] = [
     hazard: "H22",
     what: "a leader that steps down deletes its uncommitted entries",
     patches: [{
-      file: RAFT,
       find: `this.#reset(term);
     this.role = "follower";`,
       replace:
@@ -406,7 +363,6 @@ const TERMS: readonly Mutant[] = [
     hazard: "H10",
     what: "a leader without contact to a quorum does not step down",
     patches: [{
-      file: TICK,
       find: `if (!raft.tracker.quorumActive(raft.id)) {`,
       replace: `if (raft.id === 0) {`,
     }],
@@ -416,7 +372,6 @@ const TERMS: readonly Mutant[] = [
     hazard: "H10",
     what: "one respond makes a member count as active for the whole term",
     patches: [{
-      file: TICK,
       find: `progress.recentActive = false;`,
       replace: ``,
     }],
@@ -427,7 +382,6 @@ const TERMS: readonly Mutant[] = [
     what: "the leader's quorum check counts learners as voters",
     tests: ["tests/unit/core/election_test.ts"],
     patches: [{
-      file: TRACKER,
       find: `return jointVote(voters, votersOutgoing, (id) => {`,
       replace:
         `return jointVote([...voters, ...this.conf.learners], votersOutgoing, (id) => {`,
@@ -438,7 +392,6 @@ const TERMS: readonly Mutant[] = [
     hazard: "H10, §4.3",
     what: "the quorum check ignores the old half of a joint configuration",
     patches: [{
-      file: TRACKER,
       find: `return jointVote(voters, votersOutgoing, (id) => {`,
       replace: `return jointVote(voters, votersOutgoing.slice(0, 0), (id) => {`,
     }],

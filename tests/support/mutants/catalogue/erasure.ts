@@ -18,7 +18,6 @@ export const ERASURE_BUGS: readonly Mutant[] = [
     what: "stored results survive a purge",
     tests: HOST_TESTS,
     patches: [{
-      file: "src/rsm/machine_runner.ts",
       find: `results.clear()`,
       replace: `results.drop([])`,
     }],
@@ -29,7 +28,6 @@ export const ERASURE_BUGS: readonly Mutant[] = [
     what: "the result of a command with its caller's sequence expires",
     tests: HOST_TESTS,
     patches: [{
-      file: "src/rsm/sessions.ts",
       find: ` && !key.endsWith(CALLER_SUFFIX)`,
       replace: ``,
     }],
@@ -40,7 +38,6 @@ export const ERASURE_BUGS: readonly Mutant[] = [
     what: "a transfer of an old snapshot goes on after a purge",
     tests: ["tests/unit/host/snapshots/resuming_test.ts"],
     patches: [{
-      file: "src/host/snapshots/snapshots.ts",
       find: `this.#sender?.cancelBefore(index);`,
       replace: ``,
     }],
@@ -51,7 +48,6 @@ export const ERASURE_BUGS: readonly Mutant[] = [
     what: "a purge does not seal the active segment",
     tests: WAL_TESTS,
     patches: [{
-      file: "storage/wal/wal.ts",
       find: `await writer.rotate();`,
       replace: `await writer.flush();`,
     }],
@@ -62,7 +58,6 @@ export const ERASURE_BUGS: readonly Mutant[] = [
     what: "each purge enlarges the next segment",
     tests: WAL_TESTS,
     patches: [{
-      file: "storage/wal/log_tail.ts",
       find: `{ ...this.#active, capacity }`,
       replace: `(capacity, this.#active)`,
     }],
@@ -73,7 +68,6 @@ export const ERASURE_BUGS: readonly Mutant[] = [
     what: "the SQLite storage keeps its free pages",
     tests: ["tests/integration/cli/purge_test.ts"],
     patches: [{
-      file: "storage/kv/flusher.ts",
       find: `await this.#target.kv.purge?.();`,
       replace: ``,
     }],
@@ -84,7 +78,6 @@ export const ERASURE_BUGS: readonly Mutant[] = [
     what: "a member that joins during a purge is not visited",
     tests: ["tests/integration/admin/purge_test.ts"],
     patches: [{
-      file: "src/admin/operations.ts",
       find: `return memberIds(member);`,
       replace: `return [];`,
     }],
@@ -95,7 +88,6 @@ export const ERASURE_BUGS: readonly Mutant[] = [
     what: "the WAL of the scratch copy keeps old pages",
     tests: SQLITE_TESTS,
     patches: [{
-      file: "src/sqlite/database.ts",
       find: `machine.scratch.isolate(work)`,
       replace: `work(machine.scratch.connection)`,
     }],
@@ -106,7 +98,6 @@ export const ERASURE_BUGS: readonly Mutant[] = [
     what: "snapshots keep the results of forwarded statements",
     tests: SQLITE_TESTS,
     patches: [{
-      file: "src/sqlite/machine.ts",
       find: `receipt.version <= this.#purgedVersion`,
       replace: `receipt.version < 0`,
     }],
@@ -117,7 +108,6 @@ export const ERASURE_BUGS: readonly Mutant[] = [
     what: "the history of a key-value store keeps deleted keys",
     tests: ["tests/integration/cli/purge_test.ts"],
     patches: [{
-      file: "src/machines/kv/machine.ts",
       find: `this.#store.compact(revision);`,
       replace: `void revision;`,
     }],
@@ -128,7 +118,6 @@ export const ERASURE_BUGS: readonly Mutant[] = [
     what: "rows keep what an unfinished migration drops",
     tests: MEMBER_TESTS,
     patches: [{
-      file: "src/host/member/purge.ts",
       find: `if (stored === 0) return;`,
       replace: `if (stored >= 0) return;`,
     }],
@@ -139,7 +128,6 @@ export const ERASURE_BUGS: readonly Mutant[] = [
     what: "the feed serves events from before a purge",
     tests: MEMBER_TESTS,
     patches: [{
-      file: "src/host/member/purge.ts",
       find: `feed.drop(index);`,
       replace: ``,
     }],
@@ -150,7 +138,6 @@ export const ERASURE_BUGS: readonly Mutant[] = [
     what: "a stalled watch preserves the history of a key-value store",
     tests: MEMBER_TESTS,
     patches: [{
-      file: "src/host/member/purge.ts",
       find: `internals.purgedHistory?.drop();`,
       replace: ``,
     }],
@@ -161,7 +148,6 @@ export const ERASURE_BUGS: readonly Mutant[] = [
     what: "a purge ends a watch that is briefly busy",
     tests: MEMBER_TESTS,
     patches: [{
-      file: "src/host/member/purge.ts",
       find: `READER_GRACE_MS = 1_000`,
       replace: `READER_GRACE_MS = 0`,
     }],

@@ -5,8 +5,6 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const FEED = "src/host/feed/feed.ts";
-const RUNNER = "src/rsm/machine_runner.ts";
 const tests = ["tests/unit/host/feed/feed_test.ts"];
 
 /** All mutants of this file. */
@@ -17,7 +15,6 @@ export const FEED_BUGS: readonly Mutant[] = [
     what: "a reader continues after a snapshot has skipped events",
     tests,
     patches: [{
-      file: RUNNER,
       find: `this.feed?.skipped(restored.eventIndex);`,
       replace: ``,
     }],
@@ -28,7 +25,6 @@ export const FEED_BUGS: readonly Mutant[] = [
     what: "the retry of a session's command has events again",
     tests,
     patches: [{
-      file: RUNNER,
       find: `if (step.type !== "apply") return step;`,
       replace: `if (step.type === "retry") {
         batch.withEvents.push({ ...entry, eventCount: 1 });
@@ -42,7 +38,6 @@ export const FEED_BUGS: readonly Mutant[] = [
     what: "a cursor within an entry repeats the entry's earlier events",
     tests,
     patches: [{
-      file: FEED,
       find: `index === from.index + 1 ? from.eventCount : 0;`,
       replace: `0;`,
     }],
@@ -53,7 +48,6 @@ export const FEED_BUGS: readonly Mutant[] = [
     what: "a cursor within an entry skips the entry's later events",
     tests,
     patches: [{
-      file: "src/host/feed/watch.ts",
       find: `formatCursor(historyId, index - 1, start + at + 1)`,
       replace: `formatCursor(historyId, index)`,
     }],
@@ -64,7 +58,6 @@ export const FEED_BUGS: readonly Mutant[] = [
     what: "all readers of a feed continue in the same turn",
     tests: ["tests/unit/host/feed/many_readers_test.ts"],
     patches: [{
-      file: "src/host/engine/turn_budget.ts",
       find: `this.#resumed.count += weight;`,
       replace: ``,
     }],
@@ -75,7 +68,6 @@ export const FEED_BUGS: readonly Mutant[] = [
     what: "a reader loses the events that arrive while it waits for its turn",
     tests: ["tests/integration/rpc/feeds_test.ts"],
     patches: [{
-      file: FEED,
       find: `!this.isDelaying ||`,
       replace: `true ||`,
     }],
@@ -86,7 +78,6 @@ export const FEED_BUGS: readonly Mutant[] = [
     what: "a ping damages an event that is sent in several chunks",
     tests: ["tests/integration/rpc/feeds_test.ts"],
     patches: [{
-      file: "src/rpc/feeds.ts",
       find: `isInPage = true;`,
       replace: ``,
     }],
@@ -97,7 +88,6 @@ export const FEED_BUGS: readonly Mutant[] = [
     what: "a watch after a query's cursor misses the next entry",
     tests,
     patches: [{
-      file: RUNNER,
       find: `formatCursor(this.#historyId, this.stateIndex)`,
       replace: `formatCursor(this.#historyId, this.stateIndex + 1)`,
     }],
@@ -108,7 +98,6 @@ export const FEED_BUGS: readonly Mutant[] = [
     what: "a watch resumes from a cursor of another history",
     tests,
     patches: [{
-      file: "src/host/feed/feed.ts",
       find: `if (!this.#sharesHistory(from)) return false;`,
       replace: ``,
     }],
@@ -119,7 +108,6 @@ export const FEED_BUGS: readonly Mutant[] = [
     what: "a watch from before a restore waits until the next event",
     tests: ["tests/integration/recovery/restore_test.ts"],
     patches: [{
-      file: "src/host/feed/feed.ts",
       find: `this.#hasNews ||= this.#context.historyId === null;`,
       replace: `this.#hasNews ||= this.#context.runner.historyId === null;`,
     }],
@@ -130,7 +118,6 @@ export const FEED_BUGS: readonly Mutant[] = [
     what: "each leader replaces the history id",
     tests,
     patches: [{
-      file: RUNNER,
       find: `this.#historyId ??= entry`,
       replace: `this.#historyId = entry`,
     }],
@@ -141,7 +128,6 @@ export const FEED_BUGS: readonly Mutant[] = [
     what: "a member that starts from a snapshot takes another history id",
     tests,
     patches: [{
-      file: RUNNER,
       find: `this.#historyId = restored.historyId;`,
       replace: ``,
     }],
@@ -152,7 +138,6 @@ export const FEED_BUGS: readonly Mutant[] = [
     what: "a restored group keeps the history id of its backup",
     tests: ["tests/integration/recovery/restore_test.ts"],
     patches: [{
-      file: RUNNER,
       find: `this.#historyId = null;`,
       replace: ``,
     }],
@@ -163,7 +148,6 @@ export const FEED_BUGS: readonly Mutant[] = [
     what: "a schedule deletes the backups of another history",
     tests: ["tests/integration/admin/scheduled_backups_test.ts"],
     patches: [{
-      file: "src/admin/scheduled_backups.ts",
       find: `backup.historyId === historyId`,
       replace: `true`,
     }],
@@ -174,7 +158,6 @@ export const FEED_BUGS: readonly Mutant[] = [
     what: "a schedule deletes the backups of another schedule",
     tests: ["tests/integration/admin/scheduled_backups_test.ts"],
     patches: [{
-      file: "src/admin/scheduled_backups.ts",
       find: `backup.schedule === schedule`,
       replace: `true`,
     }],

@@ -7,11 +7,6 @@
 import type { Mutant } from "../mutant.ts";
 
 const WINDOW = "src/core/flow.ts";
-const PROGRESS = "src/core/progress.ts";
-const RAFT = "src/core/raft.ts";
-const RAFT_LOG = "src/core/raft_log.ts";
-const REPLICATION = "src/core/replication.ts";
-const TAIL = "src/core/log_tail.ts";
 
 /** All mutants of this file. */
 export const FLOW: readonly Mutant[] = [
@@ -20,7 +15,6 @@ export const FLOW: readonly Mutant[] = [
     hazard: "H32",
     what: "an acknowledgement does not free the window of appends in flight",
     patches: [{
-      file: REPLICATION,
       find: `progress.inflights.freeThrough(index);`,
       replace: ``,
     }],
@@ -30,7 +24,6 @@ export const FLOW: readonly Mutant[] = [
     hazard: "H32, H35",
     what: "acknowledged appends still count towards the bytes in flight",
     patches: [{
-      file: WINDOW,
       find: `this.#bytes -= this.#sizes[this.#start] ?? 0;`,
       replace: ``,
     }],
@@ -40,7 +33,6 @@ export const FLOW: readonly Mutant[] = [
     hazard: "H36",
     what: "a leader limits the number of appends in flight but not their bytes",
     patches: [{
-      file: WINDOW,
       find:
         `return this.#count === this.#maxCount || this.#bytes >= this.#maxBytes;`,
       replace: `return this.#count === this.#maxCount;`,
@@ -62,12 +54,10 @@ export const FLOW: readonly Mutant[] = [
     what: "a leader sends more appends although the window is full",
     patches: [
       {
-        file: PROGRESS,
         find: `this.flowPaused = this.inflights.full;`,
         replace: `this.flowPaused = false;`,
       },
       {
-        file: REPLICATION,
         find: `progress.state === "replicate" && progress.inflights.full;`,
         replace: `progress.nextIndex < 0;`,
       },
@@ -79,7 +69,6 @@ export const FLOW: readonly Mutant[] = [
     what: "each heartbeat adds a copy of a large entry to a slow link",
     tests: ["tests/unit/core/flow_test.ts"],
     patches: [{
-      file: REPLICATION,
       find: `slice.bytes > MAX_PROBE_BYTES`,
       replace: `false`,
     }],
@@ -89,7 +78,6 @@ export const FLOW: readonly Mutant[] = [
     hazard: "H32",
     what: "a heartbeat respond does not resume appends to a paused follower",
     patches: [{
-      file: REPLICATION,
       find: `progress.recentActive = true;
   progress.flowPaused = false;`,
       replace: `progress.recentActive = true;`,
@@ -100,7 +88,6 @@ export const FLOW: readonly Mutant[] = [
     hazard: "H32, H34",
     what: "a heartbeat respond does not make the leader send missing entries",
     patches: [{
-      file: REPLICATION,
       find:
         `progress.matchIndex < raft.log.lastIndex || progress.state === "probe"`,
       replace: `progress.matchIndex > raft.log.lastIndex`,
@@ -111,7 +98,6 @@ export const FLOW: readonly Mutant[] = [
     hazard: "H36",
     what: "a leader sends more probes before the first one is responded",
     patches: [{
-      file: PROGRESS,
       find: `if (count > 0) this.flowPaused = true;`,
       replace: ``,
     }],
@@ -121,7 +107,6 @@ export const FLOW: readonly Mutant[] = [
     hazard: "H36",
     what: "one append contains all missing entries, whatever their size",
     patches: [{
-      file: REPLICATION,
       find: `log.entriesFrom(progress.nextIndex, progress.batch.bytes);`,
       replace: `log.entriesFrom(progress.nextIndex, Infinity);`,
     }],
@@ -132,7 +117,6 @@ export const FLOW: readonly Mutant[] = [
     what:
       "committed entries still count towards the limit of uncommitted bytes",
     patches: [{
-      file: RAFT,
       find: `this.uncommittedBytes -= payloadBytes(this.log.tail.at(i));`,
       replace: `payloadBytes(this.log.tail.at(i));`,
     }],
@@ -143,7 +127,6 @@ export const FLOW: readonly Mutant[] = [
     what: "a leader ignores the limit of uncommitted bytes",
     tests: ["tests/unit/core/replication_test.ts"],
     patches: [{
-      file: REPLICATION,
       find: `raft.uncommittedBytes + bytes > config.maxUncommittedBytes`,
       replace: `raft.uncommittedBytes < 0`,
     }],
@@ -154,7 +137,6 @@ export const FLOW: readonly Mutant[] = [
     what: "a leader refuses a large proposal although nothing is uncommitted",
     tests: ["tests/unit/core/replication_test.ts"],
     patches: [{
-      file: REPLICATION,
       find: `bytes > 0 && raft.uncommittedBytes > 0 &&`,
       replace: `bytes > 0 &&`,
     }],
@@ -164,7 +146,6 @@ export const FLOW: readonly Mutant[] = [
     hazard: "H37",
     what: "a member never applies committed entries beyond the first page",
     patches: [{
-      file: RAFT_LOG,
       find: `this.applyingIndex += page.entries.length;`,
       replace: `this.applyingIndex = Math.max(
       this.#applicable,
@@ -177,7 +158,6 @@ export const FLOW: readonly Mutant[] = [
     hazard: "H46",
     what: "a member applies entries before they are on its own disk",
     patches: [{
-      file: RAFT_LOG,
       find: `? Math.min(this.commitIndex, this.stableIndex)`,
       replace: `? this.commitIndex`,
     }],
@@ -187,7 +167,6 @@ export const FLOW: readonly Mutant[] = [
     hazard: "H60",
     what: "a leader sends loaded entries that are not the follower's next ones",
     patches: [{
-      file: REPLICATION,
       find: `const isWanted = progress.nextIndex === load.from &&`,
       replace: `const isWanted = progress.nextIndex >= load.from &&`,
     }],
@@ -198,7 +177,6 @@ export const FLOW: readonly Mutant[] = [
     what: "a leader sends loaded entries that were compacted in the meantime",
     tests: ["tests/unit/core/replication_test.ts"],
     patches: [{
-      file: REPLICATION,
       find: `load.from >= raft.log.firstIndex && !progress.inflights.full;`,
       replace: `!progress.inflights.full;`,
     }],
@@ -208,7 +186,6 @@ export const FLOW: readonly Mutant[] = [
     hazard: "–",
     what: "a member drops entries from memory before they are on disk",
     patches: [{
-      file: RAFT_LOG,
       find: `Math.min(this.commitIndex, this.stableIndex),
       maxBytes,`,
       replace: `this.lastIndex,
@@ -220,7 +197,6 @@ export const FLOW: readonly Mutant[] = [
     hazard: "H53",
     what: "the log returns cached entries that were already truncated",
     patches: [{
-      file: TAIL,
       find: `truncate(from: LogIndex): void {
     this.#lastSlice = EMPTY_SLICE;`,
       replace: `truncate(from: LogIndex): void {`,

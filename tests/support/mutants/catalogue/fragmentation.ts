@@ -12,7 +12,6 @@ export const FRAGMENTATION_BUGS: readonly Mutant[] = [
     what: "a PUT takes the first chunk of its body for all of it",
     tests: ["tests/e2e/examples/kv/fragmentation_test.ts"],
     patches: [{
-      file: "examples/kv/routes/keys.ts",
       find: `await bodies.bytes(c.req.raw)`,
       replace: `(await c.req.raw.body?.getReader().read())?.value ??
         new Uint8Array()`,
@@ -27,7 +26,6 @@ export const FRAGMENTATION_BUGS: readonly Mutant[] = [
       "tests/integration/admin/listener/fragmentation_test.ts",
     ],
     patches: [{
-      file: "src/http/body_reader.ts",
       find: `{ stream: !isLast }`,
       replace: `{ stream: false }`,
     }],

@@ -16,7 +16,6 @@ export const FRONT_END_BUGS: readonly Mutant[] = [
     what: "a server begins to read uploads that its shutdown then cuts off",
     tests: ["tests/integration/servers/drain_test.ts"],
     patches: [{
-      file: "src/member/drainable.ts",
       find: `uploadWaits > 0 &&`,
       replace: `uploadWaits < 0 &&`,
     }],
@@ -27,7 +26,6 @@ export const FRONT_END_BUGS: readonly Mutant[] = [
     what: "a flood of keys lets a retry apply twice",
     tests: [APP_TEST],
     patches: [{
-      file: IDEMPOTENCY,
       find: `await findOldIndex(store)`,
       replace: `store.status().commitIndex`,
     }],
@@ -49,7 +47,6 @@ export const FRONT_END_BUGS: readonly Mutant[] = [
     what: "a full session table refuses new keys forever",
     tests: [APP_TEST],
     patches: [{
-      file: IDEMPOTENCY,
       find: `>= CHECKPOINT_ENTRIES`,
       replace: `>= Infinity`,
     }],
@@ -60,7 +57,6 @@ export const FRONT_END_BUGS: readonly Mutant[] = [
     what: "an operator does not see the data of a HandlerError",
     tests: [CLI_TEST],
     patches: [{
-      file: "src/admin/tables/routes.ts",
       find: `toOptionalJson(error.data)`,
       replace: `undefined`,
     }],

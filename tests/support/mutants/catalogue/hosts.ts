@@ -6,18 +6,7 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const FIRST_START = "src/host/startup/first_start.ts";
-const APPLIER = "src/host/context/applier.ts";
-const PIPELINE = "src/host/engine/write_pipeline.ts";
-const MEMBER = "src/host/member/member.ts";
-const PEERS = "src/host/peers/peers.ts";
-const RECEIVER = "src/host/snapshots/receiver.ts";
-const SENDER = "src/host/snapshots/sender.ts";
-const SNAPSHOTS = "src/host/snapshots/snapshots.ts";
-const TAKER = "src/host/snapshots/taker.ts";
 const TOMBSTONES = "src/host/startup/tombstones.ts";
-const TURN_BUDGET = "src/host/engine/turn_budget.ts";
-const TURNS = "src/host/engine/turns.ts";
 
 /** Storage writes, ticks and suspended clocks. */
 const ENGINE_MUTANTS: readonly Mutant[] = [
@@ -27,7 +16,6 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     what: "groups without a quorum block the migrations of all others",
     tests: ["tests/unit/host/member/timeouts_test.ts"],
     patches: [{
-      file: "src/host/member/timeouts.ts",
       find: `this.#checkSoon, MAX_STEP_MS)`,
       replace: `this.#checkSoon, 40 * MAX_STEP_MS)`,
     }],
@@ -38,7 +26,6 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     what: "a second long call can begin before the overdue tick",
     tests: ["tests/unit/host/engine/turn_budget_test.ts"],
     patches: [{
-      file: TURN_BUDGET,
       find: `if (this.#cooldownTicks > 0) this.#coolDown();`,
       replace: `if (this.#cooldownTicks < 0) this.#coolDown();`,
     }],
@@ -49,7 +36,6 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     what: "the first source of work in a turn starves the others",
     tests: ["tests/unit/host/engine/turn_budget_test.ts"],
     patches: [{
-      file: TURN_BUDGET,
       find: `this.#owed.size === 0 || this.#owed.has(lane)`,
       replace: `this.#owed.size >= 0`,
     }],
@@ -60,7 +46,6 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     what: "one slice of entries is applied per slow query",
     tests: ["tests/unit/host/engine/turn_budget_test.ts"],
     patches: [{
-      file: MEMBER,
       find: `endedAt + (endedAt - startedAt)`,
       replace: `startedAt`,
     }],
@@ -71,7 +56,6 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     what: "messages wait only for the previous write, not for their own",
     tests: ["tests/unit/host/engine/failing_storage_test.ts"],
     patches: [{
-      file: "src/host/writes/durability.ts",
       find: `if (written && number > this.#durableNumber) break;`,
       replace: `if (written && number > this.#durableNumber + 1) break;`,
     }],
@@ -86,7 +70,6 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
       "tests/unit/host/engine/write_batching_test.ts",
     ],
     patches: [{
-      file: PIPELINE,
       find: `owners[next]?.written(numbers[next] ?? 0);`,
       replace: `owners[next]?.written(numbers.at(-1) ?? next);`,
     }],
@@ -100,7 +83,6 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
       "tests/unit/host/engine/write_batching_test.ts",
     ],
     patches: [{
-      file: PIPELINE,
       find: `if (options.sync) batch.sync = true;`,
       replace: `batch.sync = options.sync;`,
     }],
@@ -114,7 +96,6 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
       "tests/unit/host/engine/write_batching_test.ts",
     ],
     patches: [{
-      file: PIPELINE,
       find: `this.#inFlight = null;
     for (const pass of barriers`,
       replace: `this.#inFlight = null;
@@ -131,7 +112,6 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
       "tests/unit/host/engine/failing_storage_test.ts",
     ],
     patches: [{
-      file: PIPELINE,
       find: `    this.#failed = true;
 `,
       replace: ``,
@@ -146,7 +126,6 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
       "tests/unit/host/peers/moving_test.ts",
     ],
     patches: [{
-      file: MEMBER,
       find: `this.#durability.storeConf({ index: entry.index, conf });`,
       replace: ``,
     }],
@@ -160,7 +139,6 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
       "tests/unit/host/member/loads_test.ts",
     ],
     patches: [{
-      file: "src/host/member/log_memory.ts",
       find: `else if (load.through > core.appliedIndex) context.fail(error);`,
       replace: ``,
     }],
@@ -174,7 +152,6 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
       "tests/unit/host/reads/lease_test.ts",
     ],
     patches: [{
-      file: TURNS,
       find:
         `for (const member of this.#members.values()) member.clockJumped();`,
       replace: ``,
@@ -187,7 +164,6 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
       "a host processes a late tick before the messages that arrived earlier",
     tests: ["tests/unit/host/engine/write_batching_test.ts"],
     patches: [{
-      file: TURNS,
       find: `this.#deliver(now);
     this.#tick(now);`,
       replace: `this.#tick(now);
@@ -204,7 +180,6 @@ const PEER_MUTANTS: readonly Mutant[] = [
     what: "a leader appends a proposal twice if the network delivers it twice",
     tests: ["tests/unit/host/writes/outcomes_test.ts"],
     patches: [{
-      file: "src/host/peers/received_requests.ts",
       find: `return countIds(run.missing) < countIds(missing);`,
       replace: `return true;`,
     }],
@@ -215,7 +190,6 @@ const PEER_MUTANTS: readonly Mutant[] = [
     what: "a leader appends a duplicate from before a restart of its sender",
     tests: ["tests/unit/host/writes/outcomes_test.ts"],
     patches: [{
-      file: "src/host/peers/received_requests.ts",
       find: `const MAX_RUNS = 8;`,
       replace: `const MAX_RUNS = 1;`,
     }],
@@ -229,7 +203,6 @@ const PEER_MUTANTS: readonly Mutant[] = [
       "tests/unit/host/peers/moving_test.ts",
     ],
     patches: [{
-      file: PEERS,
       find: `if (!hasArrived && !hasMoved) return "wrongAddress";`,
       replace: `if (!hasArrived && !hasMoved) return null;`,
     }],
@@ -241,7 +214,6 @@ const PEER_MUTANTS: readonly Mutant[] = [
       "a host accepts messages of a member whose data directory was replaced",
     tests: ["tests/unit/host/member/data_directory_test.ts"],
     patches: [{
-      file: PEERS,
       find: `) return "replacedDisk";`,
       replace: `) peer.ackedStorageId = null;`,
     }],
@@ -252,7 +224,6 @@ const PEER_MUTANTS: readonly Mutant[] = [
     what: "a member accepts messages of another group with the same id",
     tests: ["tests/unit/host/startup/bootstrap_mistakes_test.ts"],
     patches: [{
-      file: PEERS,
       find: `if (this.#isOtherCluster(clusterId)) return "otherGroup";`,
       replace: ``,
     }],
@@ -266,7 +237,6 @@ const PEER_MUTANTS: readonly Mutant[] = [
       "tests/integration/host/peers/moved_elections_test.ts",
     ],
     patches: [{
-      file: PEERS,
       find:
         `if (this.#isSecondProcess(peer, sender, message)) return "wrongAddress";`,
       replace: ``,
@@ -278,7 +248,6 @@ const PEER_MUTANTS: readonly Mutant[] = [
     what: "a member does not stop after it learned of its removal",
     tests: ["tests/unit/host/membership/membership_test.ts"],
     patches: [{
-      file: MEMBER,
       find: `this.#finish(removalReason(this.context.name, removal));`,
       replace: `removalReason(this.context.name, removal);`,
     }],
@@ -294,7 +263,6 @@ const APPLY_MUTANTS: readonly Mutant[] = [
       "entries after a snapshot are applied before the snapshot is restored",
     tests: ["tests/unit/host/snapshots/installing_test.ts"],
     patches: [{
-      file: APPLIER,
       find: `this.#isHeld = true;
     this.#batches = [];`,
       replace: `this.#batches = [];`,
@@ -306,7 +274,6 @@ const APPLY_MUTANTS: readonly Mutant[] = [
     what: "a machine gets new entries before it has applied the previous ones",
     tests: ["tests/unit/host/raft_group_test.ts"],
     patches: [{
-      file: APPLIER,
       find:
         `return this.#running === null && !this.#isHeld && this.#batches.length > 0;`,
       replace: `return !this.#isHeld && this.#batches.length > 0;`,
@@ -318,7 +285,6 @@ const APPLY_MUTANTS: readonly Mutant[] = [
     what: "a member skips the first entries of a batch",
     tests: ["tests/unit/host/context/applier_test.ts"],
     patches: [{
-      file: APPLIER,
       find: `this.#batches.shift();
       this.#taken = 0;`,
       replace: `this.#batches.shift();`,
@@ -337,7 +303,6 @@ const TRANSFER_OF_STATE_MUTANTS: readonly Mutant[] = [
       "tests/unit/host/snapshots/installing_test.ts",
     ],
     patches: [{
-      file: RECEIVER,
       find:
         `await unlessAborted(incoming.installed.promise, incoming.controller.signal);`,
       replace: ``,
@@ -349,7 +314,6 @@ const TRANSFER_OF_STATE_MUTANTS: readonly Mutant[] = [
     what: "the core installs a snapshot before its data is stored",
     tests: ["tests/unit/host/snapshots/receiving_test.ts"],
     patches: [{
-      file: RECEIVER,
       find: `await this.#store(incoming);
       await this.#install(incoming);`,
       replace: `await this.#install(incoming);
@@ -362,7 +326,6 @@ const TRANSFER_OF_STATE_MUTANTS: readonly Mutant[] = [
     what: "a transfer resumes with data of another snapshot at the same index",
     tests: ["tests/unit/host/snapshots/receiver_test.ts"],
     patches: [{
-      file: RECEIVER,
       find: `const { token } = transfer;`,
       replace: `const token = \`\${transfer.meta.index}\`;`,
     }],
@@ -373,7 +336,6 @@ const TRANSFER_OF_STATE_MUTANTS: readonly Mutant[] = [
     what: "a resumed transfer receives the first part of the snapshot again",
     tests: ["tests/unit/host/snapshots/resuming_test.ts"],
     patches: [{
-      file: RECEIVER,
       find: `const chunks = transfer.chunks(writer.offset);`,
       replace: `const chunks = transfer.chunks();`,
     }],
@@ -384,7 +346,6 @@ const TRANSFER_OF_STATE_MUTANTS: readonly Mutant[] = [
     what: "a leader sends an incomplete stored snapshot as a complete one",
     tests: ["tests/unit/host/snapshots/sender_test.ts"],
     patches: [{
-      file: SENDER,
       find: `if (end < reader.bytes) throw tooShort(reader, end);`,
       replace: `if (end < 0) throw tooShort(reader, end);`,
     }],
@@ -395,7 +356,6 @@ const TRANSFER_OF_STATE_MUTANTS: readonly Mutant[] = [
     what: "a failed snapshot transfer is reported to the core as successful",
     tests: ["tests/unit/host/snapshots/sender_test.ts"],
     patches: [{
-      file: SENDER,
       find: `core.reportSnapshot(to, false);`,
       replace: `core.reportSnapshot(to, true);`,
     }],
@@ -409,7 +369,6 @@ const TRANSFER_OF_STATE_MUTANTS: readonly Mutant[] = [
       "tests/integration/host/snapshots/sockets_test.ts",
     ],
     patches: [{
-      file: SNAPSHOTS,
       find: `      this.#sender?.pinnedIndex ?? Infinity,
 `,
       replace: ``,
@@ -421,7 +380,6 @@ const TRANSFER_OF_STATE_MUTANTS: readonly Mutant[] = [
     what: "the log is compacted before the snapshot is stored",
     tests: ["tests/unit/host/snapshots/taking_test.ts"],
     patches: [{
-      file: TAKER,
       find: `const bytes = await this.#store(run);
       this.#context.inTurn(() => this.#stored(run, bytes));`,
       replace: `this.#context.inTurn(() => this.#stored(run, 0));
@@ -434,7 +392,6 @@ const TRANSFER_OF_STATE_MUTANTS: readonly Mutant[] = [
     what: "a snapshot is captured while another one is still being restored",
     tests: ["tests/unit/host/snapshots/backup_test.ts"],
     patches: [{
-      file: TAKER,
       find:
         `const isSettled = runner.appliedIndex === index && !applier.isBusy &&`,
       replace: `const isSettled = !applier.isBusy &&`,
@@ -446,7 +403,6 @@ const TRANSFER_OF_STATE_MUTANTS: readonly Mutant[] = [
     what: "a failed snapshot resets the counter of entries for the next one",
     tests: ["tests/unit/host/snapshots/receiving_test.ts"],
     patches: [{
-      file: TAKER,
       find: `      this.#entries += run.entries;
       this.#bytes += run.bytes;
 `,
@@ -463,7 +419,6 @@ const START_MUTANTS: readonly Mutant[] = [
     what: "the ids of destroyed members are lost when their log is rewritten",
     tests: ["tests/unit/host/startup/tombstones_test.ts"],
     patches: [{
-      file: TOMBSTONES,
       find: `const kept = isVoid ? this.#all() : [];`,
       replace: `const kept = isVoid ? this.#all().slice(0, 0) : [];`,
     }],
@@ -474,7 +429,6 @@ const START_MUTANTS: readonly Mutant[] = [
     what: "a member starts with a configuration older than its snapshot's",
     tests: ["tests/unit/host/snapshots/starting_test.ts"],
     patches: [{
-      file: "src/contracts/storage.ts",
       find:
         `return conf !== undefined && conf.index > snapshot.index ? conf : snapshot;`,
       replace: `return conf ?? snapshot;`,
@@ -490,7 +444,6 @@ const START_MUTANTS: readonly Mutant[] = [
       "tests/unit/host/raft_host/starting_test.ts",
     ],
     patches: [{
-      file: FIRST_START,
       find: `.sort((left, right) => left.id - right.id);`,
       replace: `;`,
     }],
@@ -506,7 +459,6 @@ const DIVERGENCE_MUTANTS: readonly Mutant[] = [
       "a state from another member's snapshot votes like an independent one",
     tests: ["tests/unit/host/health/diverged_test.ts"],
     patches: [{
-      file: "src/rsm/machine_runner.ts",
       find: `this.computedBy = restored.computedBy;`,
       replace: `this.computedBy = [];`,
     }],

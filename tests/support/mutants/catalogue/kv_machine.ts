@@ -13,7 +13,6 @@ export const KV_MACHINE_BUGS: readonly Mutant[] = [
     what: "an expiry ends a lease that was renewed after it was proposed",
     tests: ["tests/integration/machines/kv/leases_test.ts"],
     patches: [{
-      file: "src/machines/kv/machine.ts",
       find: `renewals !== found.renewals`,
       replace: `renewals > found.renewals`,
     }],
@@ -24,7 +23,6 @@ export const KV_MACHINE_BUGS: readonly Mutant[] = [
     what: "a write that finds no room resolves",
     tests: ["tests/unit/machines/kv/full_store_test.ts"],
     patches: [{
-      file: "src/machines/kv/refusal.ts",
       find: `if (result?.type === "full") {`,
       replace: `if (false) {`,
     }],
@@ -35,7 +33,6 @@ export const KV_MACHINE_BUGS: readonly Mutant[] = [
     what: "the end of a lease deletes a key that no longer belongs to it",
     tests: ["tests/integration/machines/kv/model_test.ts"],
     patches: [{
-      file: "src/machines/kv/leases.ts",
       find: `source?.splice(bisect(source, isBefore), 1);`,
       replace: `if (to === 0) source?.splice(bisect(source, isBefore), 1);`,
     }],
@@ -49,7 +46,6 @@ export const KV_MACHINE_BUGS: readonly Mutant[] = [
       "tests/integration/machines/kv/leases_test.ts",
     ],
     patches: [{
-      file: "src/machines/kv/snapshot.ts",
       find: `leases.enqueue(name, owner, lease).token = token;`,
       replace: `leases.enqueue(name, owner, lease);`,
     }],
@@ -60,7 +56,6 @@ export const KV_MACHINE_BUGS: readonly Mutant[] = [
     what: "a snapshot contains changes that were applied after its index",
     tests: ["tests/unit/machines/kv/snapshot_test.ts"],
     patches: [{
-      file: "src/machines/kv/store.ts",
       find: `this.#changes.slice();`,
       replace: `this.#changes;`,
     }],
@@ -71,7 +66,6 @@ export const KV_MACHINE_BUGS: readonly Mutant[] = [
     what: "the writes of a nested transaction are never refused",
     tests: ["tests/integration/machines/kv/txn_test.ts"],
     patches: [{
-      file: "src/machines/kv/txn.ts",
       find: `flatten(step, all);`,
       replace: `flatten(step);`,
     }],

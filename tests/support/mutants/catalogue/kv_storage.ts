@@ -14,7 +14,6 @@ export const KV_STORAGE_BUGS: readonly Mutant[] = [
       "the last stored entry is replaced outside the atomic part of a change",
     tests: ["tests/integration/storage/kv/crash_test.ts"],
     patches: [{
-      file: "storage/kv/group.ts",
       find: `index <= stored.lastIndex`,
       replace: `index < stored.lastIndex`,
     }],
@@ -25,7 +24,6 @@ export const KV_STORAGE_BUGS: readonly Mutant[] = [
     what: "recovery discards a journal that a crash has left half applied",
     tests: ["tests/integration/storage/kv/crash_test.ts"],
     patches: [{
-      file: "storage/kv/journal.ts",
       find: `await applyJournal(target, operations);`,
       replace: `await applyJournal(target, []);`,
     }],
@@ -37,7 +35,6 @@ export const KV_STORAGE_BUGS: readonly Mutant[] = [
       "the first reader to finish lets the sweep remove a snapshot that another still reads",
     tests: ["tests/unit/storage/kv/kv_storage_test.ts"],
     patches: [{
-      file: "storage/kv/groups.ts",
       find: `addCount(this.#pins, id, -1);`,
       replace: `this.#pins.delete(id);`,
     }],
@@ -48,7 +45,6 @@ export const KV_STORAGE_BUGS: readonly Mutant[] = [
     what: "a suspended writer forgets the chunks that wait for a commit",
     tests: ["tests/unit/storage/kv/kv_storage_test.ts"],
     patches: [{
-      file: "storage/kv/snapshots.ts",
       find: `await this.#store();
       await this.#target.keep();`,
       replace: `await this.#target.keep();`,
@@ -60,7 +56,6 @@ export const KV_STORAGE_BUGS: readonly Mutant[] = [
     what: "SQLite returns space that a steady load needs again",
     tests: ["tests/integration/storage/kv/sqlite_space_test.ts"],
     patches: [{
-      file: "storage/kv/sqlite.ts",
       find: `SPARE_PAGES + 2 * used`,
       replace: `SPARE_PAGES`,
     }],
@@ -71,7 +66,6 @@ export const KV_STORAGE_BUGS: readonly Mutant[] = [
     what: "SQLite acknowledges a commit before it is durable",
     tests: ["tests/integration/storage/kv/sqlite_test.ts"],
     patches: [{
-      file: "storage/kv/sqlite_driver.ts",
       find: `"PRAGMA synchronous = FULL"`,
       replace: `"PRAGMA synchronous = NORMAL"`,
     }],

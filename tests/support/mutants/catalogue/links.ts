@@ -5,18 +5,8 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const AES_GCM = "transports/link/aes_gcm.ts";
 const BULK = "transports/link/bulk.ts";
-const HANDSHAKE = "transports/link/handshake.ts";
-const INBOUND = "transports/link/inbound.ts";
-const MESSAGES = "src/codec/wire_messages.ts";
-const NOISE = "transports/link/noise.ts";
-const OUTBOUND = "transports/link/outbound.ts";
-const PROBES = "transports/link/probes.ts";
 const PROBE_TESTS = ["tests/unit/transports/link/probes_test.ts"];
-const READER = "transports/link/frame_reader.ts";
-const SECRET = "transports/link/secret.ts";
-const WEBSOCKET = "transports/websocket/channel.ts";
 
 const IDLE_TESTS: readonly string[] = [
   "tests/unit/transports/link/idle_test.ts",
@@ -52,7 +42,6 @@ const HANDSHAKE_MUTANTS: readonly Mutant[] = [
     what: "a host accepts a connection from another deployment",
     tests: HOSTILE_TESTS,
     patches: [{
-      file: HANDSHAKE,
       find: `if (hello.deployment !== identity.deployment) {`,
       replace: `if (hello.deployment === "") {`,
     }],
@@ -63,7 +52,6 @@ const HANDSHAKE_MUTANTS: readonly Mutant[] = [
     what: "a host accepts a connection that was meant for another address",
     tests: HOSTILE_TESTS,
     patches: [{
-      file: HANDSHAKE,
       find: `if (hello.target !== identity.address) {`,
       replace: `if (hello.target === "") {`,
     }],
@@ -74,7 +62,6 @@ const HANDSHAKE_MUTANTS: readonly Mutant[] = [
     what: "a host accepts a connection that claims the host's own address",
     tests: HOSTILE_TESTS,
     patches: [{
-      file: HANDSHAKE,
       find: `if (hello.address === identity.address) {`,
       replace: `if (hello.address === "") {`,
     }],
@@ -96,7 +83,6 @@ const HANDSHAKE_MUTANTS: readonly Mutant[] = [
     what: "a peer stays connected after a certificate in its chain has expired",
     tests: ["tests/integration/transports/node/expiry_test.ts"],
     patches: [{
-      file: "transports/node/peer_trust.ts",
       find: `Date.now() < end && `,
       replace: ``,
     }],
@@ -107,7 +93,6 @@ const HANDSHAKE_MUTANTS: readonly Mutant[] = [
     what: "a host behind a DNS name may claim the address of another host",
     tests: ["tests/integration/transports/node/resolve_test.ts"],
     patches: [{
-      file: HANDSHAKE,
       find: `const distrust = channel.checkPeer?.(address) ?? null;`,
       replace: `const distrust = null;`,
     }],
@@ -119,7 +104,6 @@ const HANDSHAKE_MUTANTS: readonly Mutant[] = [
       "a host chooses a protocol version that the other host does not support",
     tests: ["tests/unit/transports/link/versions_test.ts"],
     patches: [{
-      file: HANDSHAKE,
       find: `const version = Math.min(hello.versions.max, versions.max);`,
       replace: `const version = versions.max;`,
     }],
@@ -130,7 +114,6 @@ const HANDSHAKE_MUTANTS: readonly Mutant[] = [
     what: "a host accepts a newer host without a common protocol version",
     tests: HOSTILE_TESTS,
     patches: [{
-      file: HANDSHAKE,
       find:
         `hello.versions.max < versions.min || hello.versions.min > versions.max`,
       replace: `hello.versions.max < versions.min`,
@@ -146,7 +129,6 @@ const FRAME_MUTANTS: readonly Mutant[] = [
     what: "a receiver refuses a message with a field of the next release",
     tests: WIRE_TESTS,
     patches: [{
-      file: "src/codec/struct.ts",
       find: `as [z.ZodMiniType], z.unknown());`,
       replace: `as [z.ZodMiniType]);`,
     }],
@@ -157,7 +139,6 @@ const FRAME_MUTANTS: readonly Mutant[] = [
     what: "a receiver accepts frames that exceed its size limit",
     tests: READER_TESTS,
     patches: [{
-      file: READER,
       find: `if (declared > this.maxBytes) {`,
       replace: `if (declared > 2 ** 32) {`,
     }],
@@ -168,7 +149,6 @@ const FRAME_MUTANTS: readonly Mutant[] = [
     what: "a frame loses its first bytes when its buffer grows",
     tests: READER_TESTS,
     patches: [{
-      file: READER,
       find: `grown.set(current.subarray(0, this.#partLength));`,
       replace: ``,
     }],
@@ -179,7 +159,6 @@ const FRAME_MUTANTS: readonly Mutant[] = [
     what: "a receiver keeps frame bytes that the channel may overwrite",
     tests: WIRE_TESTS,
     patches: [{
-      file: MESSAGES,
       find: `const block = joinBytes(views);`,
       replace:
         `const block = views.length === 1 && views[0] || joinBytes(views);`,
@@ -191,7 +170,6 @@ const FRAME_MUTANTS: readonly Mutant[] = [
     what: "a receiver keeps a snapshot chunk that the channel may overwrite",
     tests: WIRE_TESTS,
     patches: [{
-      file: MESSAGES,
       find: `decode: copyBytes,`,
       replace: `decode: (same) => same ?? copyBytes(same),`,
     }],
@@ -202,7 +180,6 @@ const FRAME_MUTANTS: readonly Mutant[] = [
     what: "a receiver accepts entries that cannot be in the leader's log",
     tests: WIRE_TESTS,
     patches: [{
-      file: MESSAGES,
       find: `if (term > append.term) return false;`,
       replace: ``,
     }],
@@ -213,7 +190,6 @@ const FRAME_MUTANTS: readonly Mutant[] = [
     what: "finished frames never return their memory to the budget",
     tests: READER_TESTS,
     patches: [{
-      file: READER,
       find: `this.budget.give(this.#part.length);`,
       replace: ``,
     }],
@@ -224,7 +200,6 @@ const FRAME_MUTANTS: readonly Mutant[] = [
     what: "the transport does not report the data directory of a sender",
     tests: CONTRACT_TESTS,
     patches: [{
-      file: INBOUND,
       find:
         `return this.#context.handler.receive(address, envelopes, storageId);`,
       replace:
@@ -238,7 +213,6 @@ const FRAME_MUTANTS: readonly Mutant[] = [
       "a message is sent although its sender was told that the queue is full",
     tests: HOSTILE_TESTS,
     patches: [{
-      file: OUTBOUND,
       find: `if (waiting > 0 && waiting + bytes > maxQueueBytes) return false;`,
       replace: `if (waiting > 0 && waiting + bytes > maxQueueBytes) {
       this.#queue.push(envelopes);
@@ -252,7 +226,6 @@ const FRAME_MUTANTS: readonly Mutant[] = [
     what: "a proposal uses the control connection, whose loss nobody reports",
     tests: ["tests/unit/transports/link/faults_test.ts"],
     patches: [{
-      file: "src/contracts/envelopes.ts",
       find: `isOrdered !== true`,
       replace: `true`,
     }],
@@ -264,7 +237,6 @@ const FRAME_MUTANTS: readonly Mutant[] = [
       "a link drops accepted frames while the host believes that the peer is up",
     tests: ["tests/unit/transports/link/faults_test.ts"],
     patches: [{
-      file: OUTBOUND,
       find: `this.#isUntried ? MAX_FIRST_FRAMES : MAX_WAITING_FRAMES`,
       replace: `MAX_WAITING_FRAMES`,
     }],
@@ -275,7 +247,6 @@ const FRAME_MUTANTS: readonly Mutant[] = [
     what: "a connection stays open although the peer acknowledges no pings",
     tests: HOSTILE_TESTS,
     patches: [{
-      file: OUTBOUND,
       find: `this.#channel?.destroy();
       return;`,
       replace: `return;`,
@@ -291,7 +262,6 @@ const BULK_MUTANTS: readonly Mutant[] = [
     what: "a receiver does not check the offset of a snapshot chunk",
     tests: BULK_TESTS,
     patches: [{
-      file: BULK,
       find: `if (at !== offset || isEmpty) throw`,
       replace: `if (isEmpty) throw`,
     }],
@@ -302,7 +272,6 @@ const BULK_MUTANTS: readonly Mutant[] = [
     what: "a receiver does not verify the checksum of a frame's header",
     tests: READER_TESTS,
     patches: [{
-      file: READER,
       find: `if (length === FRAME_HEADER_BYTES) verifyHeader(this.#header);`,
       replace: ``,
     }],
@@ -313,7 +282,6 @@ const BULK_MUTANTS: readonly Mutant[] = [
     what: "a dialler does not report a damaged response",
     tests: ["tests/unit/transports/link/damage_test.ts"],
     patches: [{
-      file: "transports/link/link_transport.ts",
       find: `this.#refused(address, code, message)`,
       replace: `void [address, code, message]`,
     }],
@@ -324,7 +292,6 @@ const BULK_MUTANTS: readonly Mutant[] = [
     what: "a receiver does not verify the checksum of a frame's body",
     tests: [...READER_TESTS, ...BULK_TESTS],
     patches: [{
-      file: READER,
       find: `verifyBody(this.#header, body);`,
       replace: ``,
     }],
@@ -335,7 +302,6 @@ const BULK_MUTANTS: readonly Mutant[] = [
     what: "a receiver does not verify the total length of a snapshot",
     tests: BULK_TESTS,
     patches: [{
-      file: BULK,
       find: `if (end.length !== offset) {`,
       replace: `if (end.length < 0) {`,
     }],
@@ -346,7 +312,6 @@ const BULK_MUTANTS: readonly Mutant[] = [
     what: "a receiver accepts a partial snapshot if the connection ends early",
     tests: BULK_TESTS,
     patches: [{
-      file: BULK,
       find:
         `throw new Error("Cannot receive a snapshot: the connection ended");`,
       replace: `return;`,
@@ -369,7 +334,6 @@ const BULK_MUTANTS: readonly Mutant[] = [
     what: "a transfer is confirmed although the host did not read all of it",
     tests: CONTRACT_TESTS,
     patches: [{
-      file: BULK,
       find: `return isWhole ? "" : "the host did not read the whole snapshot";`,
       replace: `return "";`,
     }],
@@ -384,7 +348,6 @@ const RESOURCE_MUTANTS: readonly Mutant[] = [
     what: "an idle link takes any pong as the confirmation of its frames",
     tests: IDLE_TESTS,
     patches: [{
-      file: OUTBOUND,
       find: `this.#confirmedBytes = bytes;`,
       replace: `this.#confirmedBytes = this.#writtenBytes;`,
     }],
@@ -395,7 +358,6 @@ const RESOURCE_MUTANTS: readonly Mutant[] = [
     what: "an idle link closes although frames are in transit",
     tests: IDLE_TESTS,
     patches: [{
-      file: OUTBOUND,
       find: `this.#isIdle(UNUSED_MS) && this.#queue.length === 0 &&
       this.#confirmedBytes === this.#writtenBytes`,
       replace: `this.#isIdle(UNUSED_MS)`,
@@ -407,7 +369,6 @@ const RESOURCE_MUTANTS: readonly Mutant[] = [
     what: "heartbeats wait behind data while the control connection opens",
     tests: ["tests/unit/transports/link/faults_test.ts"],
     patches: [{
-      file: "transports/link/peer_link.ts",
       find: `isBulk && this.#control.isUntried`,
       replace: `false`,
     }],
@@ -418,7 +379,6 @@ const RESOURCE_MUTANTS: readonly Mutant[] = [
     what: "heartbeats resume on a link that cannot carry entries",
     tests: PROBE_TESTS,
     patches: [{
-      file: OUTBOUND,
       find: `await probes.verify(this.#address, options);`,
       replace: ``,
     }],
@@ -429,7 +389,6 @@ const RESOURCE_MUTANTS: readonly Mutant[] = [
     what: "a link that passes a small probe is trusted with any command",
     tests: PROBE_TESTS,
     patches: [{
-      file: PROBES,
       find: `const GROWTH = 16;`,
       replace: `const GROWTH = 1;`,
     }],
@@ -440,7 +399,6 @@ const RESOURCE_MUTANTS: readonly Mutant[] = [
     what: "unrelated resets of a working link cause ever larger probes",
     tests: PROBE_TESTS,
     patches: [{
-      file: PROBES,
       find: `if (2 * bytes >= lostBytes)`,
       replace: `if (2 * bytes < 0 * lostBytes)`,
     }],
@@ -451,7 +409,6 @@ const RESOURCE_MUTANTS: readonly Mutant[] = [
     what: "an idle link keeps dialling an unreachable peer",
     tests: IDLE_TESTS,
     patches: [{
-      file: OUTBOUND,
       find: `return !this.#isIdle() && this.#now()`,
       replace: `return this.#now()`,
     }],
@@ -462,7 +419,6 @@ const RESOURCE_MUTANTS: readonly Mutant[] = [
     what: "an idle link drops its first frames without a report",
     tests: IDLE_TESTS,
     patches: [{
-      file: OUTBOUND,
       find: `if (this.#isUntried) return true;`,
       replace: ``,
     }],
@@ -473,7 +429,6 @@ const RESOURCE_MUTANTS: readonly Mutant[] = [
     what: "a transport without connections keeps a timer",
     tests: IDLE_TESTS,
     patches: [{
-      file: INBOUND,
       find: `else this.#sweeper.stop();`,
       replace: ``,
     }],
@@ -484,7 +439,6 @@ const RESOURCE_MUTANTS: readonly Mutant[] = [
     what: "a peer may send more than its credit",
     tests: WINDOW_TESTS,
     patches: [{
-      file: WEBSOCKET,
       find: `this.#peerCredit -= data.length + MESSAGE_COST;`,
       replace: ``,
     }],
@@ -495,7 +449,6 @@ const RESOURCE_MUTANTS: readonly Mutant[] = [
     what: "a host sends more than its credit",
     tests: WINDOW_TESTS,
     patches: [{
-      file: WEBSOCKET,
       find: `this.#credit -= data.length + MESSAGE_COST;`,
       replace: ``,
     }],
@@ -510,7 +463,6 @@ const SECRET_MUTANTS: readonly Mutant[] = [
     what: "every record uses the same nonce",
     tests: NOISE_TESTS,
     patches: [{
-      file: NOISE,
       find: `this.#nonce++;`,
       replace: `this.#nonce = 1n;`,
     }],
@@ -521,7 +473,6 @@ const SECRET_MUTANTS: readonly Mutant[] = [
     what: "a connection keeps its first key forever",
     tests: NOISE_TESTS,
     patches: [{
-      file: NOISE,
       find: `this.#key = this.#key.then(rekey);`,
       replace: ``,
     }],
@@ -532,7 +483,6 @@ const SECRET_MUTANTS: readonly Mutant[] = [
     what: "every handshake uses the same private key",
     tests: NOISE_TESTS,
     patches: [{
-      file: NOISE,
       find: `x25519.utils.randomSecretKey()`,
       replace: `new Uint8Array(KEY_BYTES)`,
     }],
@@ -543,7 +493,6 @@ const SECRET_MUTANTS: readonly Mutant[] = [
     what: "a leaked secret decrypts recorded traffic",
     tests: NOISE_TESTS,
     patches: [{
-      file: NOISE,
       find: `this.#mixKey(shared)`,
       replace: `key`,
     }],
@@ -554,7 +503,6 @@ const SECRET_MUTANTS: readonly Mutant[] = [
     what: "the handshake succeeds with any secret",
     tests: NOISE_TESTS,
     patches: [{
-      file: NOISE,
       find: `this.#mixKey(psk)`,
       replace: `this.#mixKey(NOTHING)`,
     }],
@@ -565,7 +513,6 @@ const SECRET_MUTANTS: readonly Mutant[] = [
     what: "records can be reflected to their sender",
     tests: NOISE_TESTS,
     patches: [{
-      file: NOISE,
       find: `new CipherState(second)`,
       replace: `new CipherState(this.#chainingKey)`,
     }],
@@ -576,7 +523,6 @@ const SECRET_MUTANTS: readonly Mutant[] = [
     what: "a truncated tag reaches the cipher",
     tests: NOISE_TESTS,
     patches: [{
-      file: AES_GCM,
       find: `message.length < TAG_BYTES`,
       replace: `message.length < 4`,
     }],
@@ -587,7 +533,6 @@ const SECRET_MUTANTS: readonly Mutant[] = [
     what: "a modified record is accepted",
     tests: NOISE_TESTS,
     patches: [{
-      file: AES_GCM,
       find: `cipher.final();
     return plaintext;`,
       replace: `return plaintext;`,
@@ -599,7 +544,6 @@ const SECRET_MUTANTS: readonly Mutant[] = [
     what: "the token in a WebSocket URL is the pre-shared key",
     tests: SECRET_TESTS,
     patches: [{
-      file: SECRET,
       find: `deriveKey(secret, "psk")`,
       replace: `deriveKey(secret, "upgrade")`,
     }],
@@ -610,7 +554,6 @@ const SECRET_MUTANTS: readonly Mutant[] = [
     what: "each copy of a first message gets a key exchange",
     tests: SECRET_TESTS,
     patches: [{
-      file: SECRET,
       find: `this.#refuseReplay(body);`,
       replace: ``,
     }],

@@ -5,21 +5,8 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const ACCEPTED = "storage/wal/accepted_groups.ts";
-const BOUNDS = "storage/common/log_bounds.ts";
 const COMPACTION = "storage/wal/compaction.ts";
-const CONTENTS = "storage/common/group_contents.ts";
-const DURABLE_FILE = "storage/wal/durable_file.ts";
-const SHUTDOWN_MARKER = "storage/wal/shutdown_marker.ts";
-const GROUPS = "storage/wal/groups.ts";
-const QUEUE = "storage/common/io_queue.ts";
-const READER = "storage/wal/reader.ts";
-const RECORDS = "storage/wal/records.ts";
-const RECOVERY = "storage/wal/recovery.ts";
-const SCAN = "storage/wal/scan.ts";
 const SEGMENT = "storage/wal/segment.ts";
-const TAIL = "storage/wal/log_tail.ts";
-const WRITER = "storage/wal/log_writer.ts";
 
 const CRASH_TESTS: readonly string[] = [
   "tests/integration/verify/crash/crash_states_test.ts",
@@ -39,7 +26,6 @@ const FLUSH_MUTANTS: readonly Mutant[] = [
     what: "a write resolves before its flush has ended",
     tests: CRASH_TESTS,
     patches: [{
-      file: TAIL,
       find: `if (this.#options.flush === "fdatasync") await this.#sync();`,
       replace: `if (this.#options.flush === "fdatasync") void this.#sync();`,
     }],
@@ -50,7 +36,6 @@ const FLUSH_MUTANTS: readonly Mutant[] = [
     what: "a call resolves with a flush that began before the call",
     tests: ["tests/unit/storage/common/io_queue_test.ts", ...CONTRACT_TESTS],
     patches: [{
-      file: QUEUE,
       find: `    return outcome.promise;`,
       replace: `    return (this.#running ?? outcome).promise;`,
     }],
@@ -61,7 +46,6 @@ const FLUSH_MUTANTS: readonly Mutant[] = [
     what: "a new segment is written before the previous one is durable",
     tests: CRASH_TESTS,
     patches: [{
-      file: TAIL,
       find: `this.#put(builder, type);
     await this.#sync();`,
       replace: `this.#put(builder, type);`,
@@ -73,7 +57,6 @@ const FLUSH_MUTANTS: readonly Mutant[] = [
     what: "the log accepts writes after a failed flush",
     tests: ["tests/unit/storage/wal/faults_test.ts"],
     patches: [{
-      file: QUEUE,
       find: `    this.#failure ??= reason;
 `,
       replace: ``,
@@ -85,7 +68,6 @@ const FLUSH_MUTANTS: readonly Mutant[] = [
     what: "a write succeeds although another process has taken the lock",
     tests: ["tests/integration/storage/node/lock_test.ts"],
     patches: [{
-      file: WRITER,
       find: `this.#lock.confirm();
     this.#checkFiles?.();
     builder.clear();`,
@@ -99,7 +81,6 @@ const FLUSH_MUTANTS: readonly Mutant[] = [
     what: "a rejected batch still changes the log bounds of some groups",
     tests: CONTRACT_TESTS,
     patches: [{
-      file: ACCEPTED,
       find: `const checked = checkBatch(batch, this.#contentsOf);`,
       replace:
         `const checked = batch.flatMap((one) => checkBatch([one], this.#contentsOf)
@@ -116,7 +97,6 @@ const NAME_MUTANTS: readonly Mutant[] = [
     what: "the directory is not flushed after a file is replaced",
     tests: ["tests/unit/storage/wal/shutdown_marker_test.ts"],
     patches: [{
-      file: DURABLE_FILE,
       find: `await retryWhileHeld(() => fileSystem.rename(temporary, path));
   await fileSystem.syncDirectory(dirname(path));`,
       replace:
@@ -140,7 +120,6 @@ const NAME_MUTANTS: readonly Mutant[] = [
     what: "a segment gets its final name before its header is durable",
     tests: CRASH_TESTS,
     patches: [{
-      file: SEGMENT,
       find: `await fileSystem.sync(file);
     confirmTemporary?.();`,
       replace: `confirmTemporary?.();`,
@@ -167,7 +146,6 @@ const OPENING_MUTANTS: readonly Mutant[] = [
     what: "the remains of an unfinished write stay at the end of the log",
     tests: DAMAGE_TESTS,
     patches: [{
-      file: RECOVERY,
       find: `await fillWithZeros(fileSystem, file, from, dirtyEnd);`,
       replace: ``,
     }],
@@ -178,7 +156,6 @@ const OPENING_MUTANTS: readonly Mutant[] = [
     what: "recovery accepts a frame that was only partly written",
     tests: DAMAGE_TESTS,
     patches: [{
-      file: SCAN,
       find: `return sum === head.bodyChecksum ? head : undefined;`,
       replace: `return sum >= 0 ? head : undefined;`,
     }],
@@ -190,7 +167,6 @@ const OPENING_MUTANTS: readonly Mutant[] = [
       "recovery cuts the log at a damaged frame although valid frames follow",
     tests: ["tests/integration/storage/wal/bit_rot_test.ts"],
     patches: [{
-      file: RECOVERY,
       find: `if (remains.frameAt !== undefined) {`,
       replace: `if (remains.frameAt === from) {`,
     }],
@@ -201,7 +177,6 @@ const OPENING_MUTANTS: readonly Mutant[] = [
     what: "the log opens although its end was lost after a clean close",
     tests: ["tests/unit/storage/wal/shutdown_marker_test.ts"],
     patches: [{
-      file: SHUTDOWN_MARKER,
       find: `if (endsAtMarker) return;`,
       replace: `if (endsAtMarker || found.offset > 0) return;`,
     }],
@@ -213,7 +188,6 @@ const OPENING_MUTANTS: readonly Mutant[] = [
       "the log does not delete its clean-shutdown marker before the next write",
     tests: ["tests/unit/storage/wal/shutdown_marker_test.ts"],
     patches: [{
-      file: TAIL,
       find: `await removeShutdownMarker(this.#options.place);`,
       replace: `void removeShutdownMarker;`,
     }],
@@ -224,7 +198,6 @@ const OPENING_MUTANTS: readonly Mutant[] = [
     what: "a stored state without a vote is read as a vote for member 0",
     tests: CONTRACT_TESTS,
     patches: [{
-      file: RECORDS,
       find: `vote: bytes[at + 24] === 1 ? getU64(view, at + 8) : null,`,
       replace:
         `vote: bytes[at + 24] === undefined ? null : getU64(view, at + 8),`,
@@ -240,7 +213,6 @@ const GROUP_MUTANTS: readonly Mutant[] = [
     what: "old entries after a shorter replacement remain in the log",
     tests: CONTRACT_TESTS,
     patches: [{
-      file: BOUNDS,
       find: `const lastIndex = first + count - 1;`,
       replace:
         `const lastIndex = Math.max(bounds.lastIndex, first + count - 1);`,
@@ -252,7 +224,6 @@ const GROUP_MUTANTS: readonly Mutant[] = [
     what: "the term of a replaced entry remains in the table of terms",
     tests: ["tests/unit/storage/wal/recovery_test.ts"],
     patches: [{
-      file: BOUNDS,
       find: `?.firstIndex ?? 0) >= index) count--;`,
       replace: `?.firstIndex ?? 0) > index) count--;`,
     }],
@@ -263,7 +234,6 @@ const GROUP_MUTANTS: readonly Mutant[] = [
     what: "entries that contradict an installed snapshot remain in the log",
     tests: CONTRACT_TESTS,
     patches: [{
-      file: BOUNDS,
       find: `if (holdsEntry(bounds, snapshot)) return`,
       replace: `if (index <= bounds.lastIndex) return`,
     }],
@@ -274,7 +244,6 @@ const GROUP_MUTANTS: readonly Mutant[] = [
     what: "a checkpoint contains an outdated configuration",
     tests: ["tests/unit/storage/wal/recovery_test.ts"],
     patches: [{
-      file: GROUPS,
       find: `state.conf = readConf(record);
         state.encoded = undefined;`,
       replace: `state.conf = readConf(record);`,
@@ -290,7 +259,6 @@ const READING_MUTANTS: readonly Mutant[] = [
     what: "a read does not verify the checksum of an entry",
     tests: [...DAMAGE_TESTS, "tests/integration/storage/wal/bit_rot_test.ts"],
     patches: [{
-      file: READER,
       find: `record.group === group &&
       isIntact(record, source.recordSeed);`,
       replace: `record.group === group;`,
@@ -302,7 +270,6 @@ const READING_MUTANTS: readonly Mutant[] = [
     what: "a read accepts an older record in the place of an entry",
     tests: DAMAGE_TESTS,
     patches: [{
-      file: READER,
       find: `const isExpected = record.checksum === place.checksum &&`,
       replace: `const isExpected =`,
     }],
@@ -317,7 +284,6 @@ const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what: "a group can drop entries that no snapshot contains",
     tests: CONTRACT_TESTS,
     patches: [{
-      file: CONTENTS,
       find: `if (!Number.isSafeInteger(through) || through > index) {`,
       replace: `if (!Number.isSafeInteger(through) || index < 0) {`,
     }],
@@ -328,7 +294,6 @@ const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what: "a write can install a snapshot whose data is not stored",
     tests: CONTRACT_TESTS,
     patches: [{
-      file: CONTENTS,
       find: `requireData(before, group, write.snapshot);`,
       replace: `before && (void requireData, newestSnapshot(before));`,
     }],
@@ -340,7 +305,6 @@ const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
       "a snapshot becomes current although its last entry is not in the log",
     tests: ["tests/unit/storage/wal/snapshots/storage_test.ts"],
     patches: [{
-      file: CONTENTS,
       find: `if (!holdsEntry(before.bounds, meta)) return`,
       replace: `if (!holdsEntry(before.bounds, meta) && meta.index < 0) return`,
     }],
@@ -353,7 +317,6 @@ const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
       "tests/unit/storage/wal/snapshots/storage_test.ts",
     ],
     patches: [{
-      file: ACCEPTED,
       find: `if (this.#leaving.has(group)) {`,
       replace: `if (this.#leaving.has(-group)) {`,
     }],
@@ -367,7 +330,6 @@ const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
       "tests/integration/verify/crash/crash_states_test.ts",
     ],
     patches: [{
-      file: ACCEPTED,
       find: `await settled();
     if (
 `,
@@ -382,7 +344,6 @@ const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what: "a snapshot gets its final name before its footer is durable",
     tests: ["tests/unit/storage/wal/snapshots/crash_test.ts"],
     patches: [{
-      file: "storage/wal/snapshots/temporary_file.ts",
       find:
         `await writeFullyLater(this.#fileSystem, this.#file, bytes, position);
     await this.sync();`,
@@ -396,7 +357,6 @@ const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what: "a partial snapshot is resumed for a transfer with another token",
     tests: ["tests/unit/storage/wal/snapshots/resume_test.ts"],
     patches: [{
-      file: "storage/wal/snapshots/group_folder.ts",
       find: `.encode(token)`,
       replace: `.encode("token")`,
     }],
@@ -407,7 +367,6 @@ const STORED_SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what: "a read does not verify the checksum of a stored snapshot chunk",
     tests: ["tests/unit/storage/wal/snapshots/damage_test.ts"],
     patches: [{
-      file: "storage/wal/snapshots/format.ts",
       find: `if (view.getUint32(4, true) !== sum) {`,
       replace: `if (sum < 0) {`,
     }],

@@ -46,7 +46,6 @@ export const LOST_FILE_BUGS: readonly Mutant[] = [
     what: "the engines check the database, but not its journal",
     tests: ["tests/e2e/storage/interference_test.ts"],
     patches: [{
-      file: "storage/kv/database_folder.ts",
       find: `.filter(existsSync)`,
       replace: `.slice(2)`,
     }],
@@ -57,7 +56,6 @@ export const LOST_FILE_BUGS: readonly Mutant[] = [
     what: "a new database is created beside the journal of one that was moved",
     tests: ["tests/integration/storage/kv/sqlite_files_test.ts"],
     patches: [{
-      file: "storage/kv/database_folder.ts",
       find: `requireNoOrphanedJournal(resolveLinks(file));`,
       replace: ``,
     }],
@@ -68,7 +66,6 @@ export const LOST_FILE_BUGS: readonly Mutant[] = [
     what: "an automatic checkpoint ends the protection of the journal",
     tests: ["tests/integration/storage/kv/sqlite_journal_test.ts"],
     patches: [{
-      file: "storage/kv/journal_guard.ts",
       find: `this.#readSalt() !== this.#markedSalt`,
       replace: `this.#markedSalt === undefined`,
     }],
@@ -79,7 +76,6 @@ export const LOST_FILE_BUGS: readonly Mutant[] = [
     what: "an old journal hides the mark, and is merged into a newer database",
     tests: ["tests/integration/storage/kv/sqlite_journal_test.ts"],
     patches: [{
-      file: "storage/kv/journal_guard.ts",
       find: `Math.max(header, Number(visible))`,
       replace: `Math.max(0 * header, Number(visible))`,
     }],
@@ -90,7 +86,6 @@ export const LOST_FILE_BUGS: readonly Mutant[] = [
     what: "Deno KV is not asked whether it has opened the guarded file",
     tests: ["tests/integration/storage/kv/sqlite_target_test.ts"],
     patches: [{
-      file: "storage/kv/database_folder.ts",
       find: `if (!existsSync(\`\${file}-wal\`)) throw notOpened(path);`,
       replace: ``,
     }],
@@ -101,7 +96,6 @@ export const LOST_FILE_BUGS: readonly Mutant[] = [
     what: "a driver's connection to another database is accepted",
     tests: ["tests/integration/storage/kv/sqlite_target_test.ts"],
     patches: [{
-      file: "storage/kv/sqlite.ts",
       find: `folder.requireSameFile(path, database);`,
       replace: ``,
     }],
@@ -112,7 +106,6 @@ export const LOST_FILE_BUGS: readonly Mutant[] = [
     what: "Deno KV on macOS acknowledges a commit without a full flush",
     tests: ["tests/integration/storage/kv/sqlite_journal_test.ts"],
     patches: [{
-      file: "storage/kv/journal_guard.ts",
       find: `this.#needsFullFlush ? syncFile`,
       replace: `!this.#journalPath ? syncFile`,
     }],
@@ -123,7 +116,6 @@ export const LOST_FILE_BUGS: readonly Mutant[] = [
     what: "Bun on macOS leaves its writes in the drive's cache",
     tests: ["tests/e2e/storage/full_flush_test.ts"],
     patches: [{
-      file: "storage/node/file_system.ts",
       find: `!IS_BUN || !isMacOs()`,
       replace: `IS_BUN || !isMacOs()`,
     }],
@@ -134,7 +126,6 @@ export const LOST_FILE_BUGS: readonly Mutant[] = [
     what: "a machine keeps a command that the restored backup does not have",
     tests: ["tests/unit/rsm/runner_snapshots_test.ts"],
     patches: [{
-      file: "src/rsm/machine_runner.ts",
       find: `(conf.restoredThrough ?? -1)`,
       replace: `(conf.restoredThrough ?? 0) - 2`,
     }],
@@ -146,7 +137,6 @@ export const LOST_FILE_BUGS: readonly Mutant[] = [
       "a purge empties the journal although a copy has replaced the database",
     tests: ["tests/integration/storage/kv/sqlite_files_test.ts"],
     patches: [{
-      file: "storage/kv/sqlite.ts",
       find: `this.#confirmFiles();
       if (!emptyJournal`,
       replace: `if (!emptyJournal`,
@@ -158,7 +148,6 @@ export const LOST_FILE_BUGS: readonly Mutant[] = [
     what: "the log acknowledges writes although it has lost a file",
     tests: ["tests/e2e/storage/interference_test.ts"],
     patches: [{
-      file: "storage/wal/log_writer.ts",
       find: `this.#checkFiles?.();
     builder.clear();`,
       replace: `builder.clear();`,
@@ -170,7 +159,6 @@ export const LOST_FILE_BUGS: readonly Mutant[] = [
     what: "the log continues in a spare segment that was removed",
     tests: ["tests/e2e/storage/interference_test.ts"],
     patches: [{
-      file: "storage/wal/segment_supply.ts",
       find: ` || !this.#isInPlace(spare)`,
       replace: ``,
     }],
@@ -204,7 +192,6 @@ export const LOST_FILE_BUGS: readonly Mutant[] = [
       "a change goes unnoticed because it leaves its folder's timestamp as it was",
     tests: ["tests/integration/storage/node/file_guard_test.ts"],
     patches: [{
-      file: "storage/node/file_guard.ts",
       find: `checkedAtMs >= settledAtMs && `,
       replace: ``,
     }],

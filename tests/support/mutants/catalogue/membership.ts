@@ -6,16 +6,8 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const CONF_CHANGE = "src/core/conf_change.ts";
-const REMOVAL = "src/core/removal.ts";
 const MEMBERSHIP = "src/core/membership.ts";
-const RAFT = "src/core/raft.ts";
-const READS = "src/core/reads.ts";
-const REPLICATION = "src/core/replication.ts";
-const STEP = "src/core/step.ts";
 const TRACKER = "src/core/tracker.ts";
-const TRANSFER = "src/core/transfer.ts";
-const VALIDATE = "src/core/validate_change.ts";
 
 /** Bugs in proposing, computing and applying membership changes. */
 const CHANGES: readonly Mutant[] = [
@@ -24,7 +16,6 @@ const CHANGES: readonly Mutant[] = [
     hazard: "H83",
     what: "a leader accepts a membership change while another one is pending",
     patches: [{
-      file: MEMBERSHIP,
       find:
         `if (raft.pendingConfIndex > raft.log.appliedIndex) return "changePending";`,
       replace: ``,
@@ -39,7 +30,6 @@ const CHANGES: readonly Mutant[] = [
       "tests/unit/core/election_test.ts",
     ],
     patches: [{
-      file: RAFT,
       find: `this.pendingConfIndex = this.log.lastIndex;`,
       replace: ``,
     }],
@@ -49,7 +39,6 @@ const CHANGES: readonly Mutant[] = [
     hazard: "H82",
     what: "no leader proposes to leave a joint configuration",
     patches: [{
-      file: MEMBERSHIP,
       find: `proposeChange(raft, { change: LEAVE_JOINT });`,
       replace: ``,
     }],
@@ -60,13 +49,11 @@ const CHANGES: readonly Mutant[] = [
     what: "a leader repeatedly proposes to leave the same joint configuration",
     patches: [
       {
-        file: MEMBERSHIP,
         find:
           `if (raft.pendingConfIndex > raft.log.appliedIndex) return "changePending";`,
         replace: ``,
       },
       {
-        file: MEMBERSHIP,
         find:
           `if (raft.role !== "leader" || !conf.autoLeave || !isJoint(conf)) return;
   if (raft.pendingConfIndex > raft.log.appliedIndex) return;`,
@@ -80,12 +67,10 @@ const CHANGES: readonly Mutant[] = [
     hazard: "H78, §4.2.2",
     what: "a removed leader never hands over its leadership",
     patches: [{
-      file: MEMBERSHIP,
       find: `if (isVoter(before, raft.id)) beginHandOver(raft);
       return;`,
       replace: `return;`,
     }, {
-      file: REMOVAL,
       find: `return raft.role === "leader" &&
     raft.profile`,
       replace: `return raft.role === "candidate" &&
@@ -98,13 +83,11 @@ const CHANGES: readonly Mutant[] = [
     what: "a leader without a vote still counts its own log in commits",
     patches: [
       {
-        file: RAFT,
         find: `import { isVoter, isWitness, Tracker } from "./tracker.ts";`,
         replace:
           `import { isVoter, isWitness, majorityIndex, Tracker } from "./tracker.ts";`,
       },
       {
-        file: RAFT,
         find: `const index = this.tracker.quorumMatch();`,
         replace: `const { conf, progress } = this.tracker;
     const index = isVoter(conf, this.id)
@@ -124,11 +107,9 @@ const CHANGES: readonly Mutant[] = [
     hazard: "§4.1, §4.3",
     what: "several voters can change without a joint configuration",
     patches: [{
-      file: CONF_CHANGE,
       find: `? steps.length > 1 || dropsDataVoterWithWitnesses(conf, steps)`,
       replace: `? false`,
     }, {
-      file: CONF_CHANGE,
       find:
         `if (differences(conf.voters, draft.voters) > 1) return "manyVoters";`,
       replace: ``,
@@ -139,7 +120,6 @@ const CHANGES: readonly Mutant[] = [
     hazard: "§4.3",
     what: "a voter that should become a learner is removed from the group",
     patches: [{
-      file: CONF_CHANGE,
       find: `for (const id of draft.learnersNext) draft.learners.add(id);`,
       replace: ``,
     }],
@@ -150,7 +130,6 @@ const CHANGES: readonly Mutant[] = [
     what:
       "a demoted voter becomes a learner before the joint configuration ends",
     patches: [{
-      file: CONF_CHANGE,
       find: `if (draft.outgoing.has(id)) draft.learnersNext.add(id);
   else draft.learners.add(id);`,
       replace: `draft.learners.add(id);`,
@@ -161,7 +140,6 @@ const CHANGES: readonly Mutant[] = [
     hazard: "H80",
     what: "the group forgets the ids of removed members",
     patches: [{
-      file: CONF_CHANGE,
       find: `draft.removed.add(id);`,
       replace: ``,
     }],
@@ -171,7 +149,6 @@ const CHANGES: readonly Mutant[] = [
     hazard: "H80",
     what: "the group forgets the ids of members that a joint change removed",
     patches: [{
-      file: CONF_CHANGE,
       find: `if (!isMember(draft, id)) forget(draft, id);`,
       replace: `if (!isMember(draft, id)) draft.addresses.delete(id);`,
     }],
@@ -203,7 +180,6 @@ const CHANGES: readonly Mutant[] = [
     what:
       "a restarted member uses the snapshot's configuration, not a newer one",
     patches: [{
-      file: RAFT,
       find: `known.index > restored.snapshot.index`,
       replace: `known.index < restored.snapshot.index`,
     }],
@@ -213,7 +189,6 @@ const CHANGES: readonly Mutant[] = [
     hazard: "H34",
     what: "the leader sends no heartbeats to learners",
     patches: [{
-      file: READS,
       find: `if (id === raft.id) continue;
     const progress`,
       replace: `if (id === raft.id || raft.tracker.conf.learners.includes(id)) {
@@ -234,7 +209,6 @@ const MEMBERS: readonly Mutant[] = [
     hazard: "H09, §4.2.3",
     what: "a member responds removed members like current members",
     patches: [{
-      file: REMOVAL,
       find:
         `if (!isBarred(raft, message.from) || message.from === raft.id) return false;`,
       replace: `if (message.from > 0) return false;`,
@@ -245,7 +219,6 @@ const MEMBERS: readonly Mutant[] = [
     hazard: "H09, H79",
     what: "removed members are never notified of their removal",
     patches: [{
-      file: REMOVAL,
       find: `function sendRemovalNotice(raft: Raft, to: MemberId): void {
 `,
       replace: `function sendRemovalNotice(raft: Raft, to: MemberId): void {
@@ -259,7 +232,6 @@ const MEMBERS: readonly Mutant[] = [
     what: "a member that knows of its removal still campaigns",
     tests: ["tests/unit/core/removal/removal_test.ts"],
     patches: [{
-      file: RAFT,
       find: `this.removal.notice === null &&
       `,
       replace: ``,
@@ -271,7 +243,6 @@ const MEMBERS: readonly Mutant[] = [
     what: "a leader accepts a change that adds a removed id again",
     tests: ["tests/unit/core/validate_change_test.ts"],
     patches: [{
-      file: VALIDATE,
       find: `if (removed.has(id)) return "removedMember";`,
       replace: ``,
     }],
@@ -282,7 +253,6 @@ const MEMBERS: readonly Mutant[] = [
     what:
       "a leader accepts a change that expects another configuration version",
     patches: [{
-      file: VALIDATE,
       find:
         `if (expect !== undefined && expect !== conf.version) return "conflict";`,
       replace: ``,
@@ -293,7 +263,6 @@ const MEMBERS: readonly Mutant[] = [
     hazard: "H81, H86",
     what: "a leader accepts a change whose new quorum may not be alive",
     patches: [{
-      file: VALIDATE,
       find:
         `if (force !== true && isAtRisk(conf, result, isLive)) return "quorumAtRisk";`,
       replace: ``,
@@ -304,7 +273,6 @@ const MEMBERS: readonly Mutant[] = [
     hazard: "H81, §4.2.1",
     what: "a staging member becomes a voter before it has caught up",
     patches: [{
-      file: MEMBERSHIP,
       find: `conf.staging.find((id) => isCaughtUp(raft, id));`,
       replace: `conf.staging.at(0);`,
     }],
@@ -314,7 +282,6 @@ const MEMBERS: readonly Mutant[] = [
     hazard: "H81, §4.2.1",
     what: "a staging member never becomes a voter",
     patches: [{
-      file: MEMBERSHIP,
       find: `if (conf.staging.length === 0 || isJoint(conf)) return;`,
       replace: `if (conf.staging.length >= 0) return;`,
     }],
@@ -328,7 +295,6 @@ const WITNESSES: readonly Mutant[] = [
     hazard: "H89",
     what: "a witness campaigns to become leader",
     patches: [{
-      file: RAFT,
       find: `!isWitness(conf, this.id) &&`,
       replace: ``,
     }],
@@ -338,7 +304,6 @@ const WITNESSES: readonly Mutant[] = [
     hazard: "H89",
     what: "a configuration can have a majority of witnesses",
     patches: [{
-      file: CONF_CHANGE,
       find: `if (count >= majority(draft.voters.size)) return "witness";`,
       replace: ``,
     }],
@@ -348,7 +313,6 @@ const WITNESSES: readonly Mutant[] = [
     hazard: "H89",
     what: "a change can turn a witness into a data member, or the reverse",
     patches: [{
-      file: CONF_CHANGE,
       find:
         `if (old.witnesses.has(id) !== draft.witnesses.has(id)) return "witness";`,
       replace: ``,
@@ -360,12 +324,10 @@ const WITNESSES: readonly Mutant[] = [
     what: "a witness receives and stores the payloads of commands",
     patches: [
       {
-        file: REPLICATION,
         find: `const sent = isWitness(raft.tracker.conf, to)`,
         replace: `const sent = to === 0`,
       },
       {
-        file: REPLICATION,
         find: `if (isWitness(conf, id)) return withoutPayload(entries);`,
         replace: ``,
       },
@@ -377,7 +339,6 @@ const WITNESSES: readonly Mutant[] = [
     what:
       "a witness gets and counts entries before the data voters that keep up",
     patches: [{
-      file: TRACKER,
       find: `if (isWaitedFor) limit`,
       replace: `if (isWaitedFor && id === 0) limit`,
     }],
@@ -387,7 +348,6 @@ const WITNESSES: readonly Mutant[] = [
     hazard: "H89",
     what: "a witness gets entries before the data voters that keep up",
     patches: [{
-      file: TRACKER,
       find: `return Math.min(
       dataLimit(this),
       witnessLimit(this, this.#self, electionTicks),
@@ -400,7 +360,6 @@ const WITNESSES: readonly Mutant[] = [
     hazard: "H89",
     what: "a witness gets entries before any data voter has stored them",
     patches: [{
-      file: TRACKER,
       find: `return Math.min(
       dataLimit(this),
       witnessLimit(this, this.#self, electionTicks),
@@ -414,12 +373,10 @@ const WITNESSES: readonly Mutant[] = [
     what: "a witness can request reads although it has no data",
     tests: ["tests/unit/core/membership/witness_test.ts"],
     patches: [{
-      file: READS,
       find:
         `if (leader === null || isWitness(raft.tracker.conf, id)) return false;`,
       replace: `if (leader === null) return false;`,
     }, {
-      file: STEP,
       find:
         `if (isWitness(raft.tracker.conf, message.from)) return "accepted";`,
       replace: ``,
@@ -431,7 +388,6 @@ const WITNESSES: readonly Mutant[] = [
     what: "a leader transfers its leadership to a witness",
     tests: ["tests/unit/core/membership/witness_test.ts"],
     patches: [{
-      file: TRANSFER,
       find: `target !== raft.id &&
     !raft.tracker.conf.witnesses.includes(target);`,
       replace: `target !== raft.id;`,
@@ -442,7 +398,6 @@ const WITNESSES: readonly Mutant[] = [
     hazard: "H89",
     what: "a leader sends entries without payloads to data members",
     patches: [{
-      file: REPLICATION,
       find: `const sent = isWitness(raft.tracker.conf, to)`,
       replace: `const sent = raft.tracker.conf.witnesses.length > 0`,
     }],

@@ -6,13 +6,6 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const ENTRIES = "src/catalog/entries.ts";
-const JUDGE = "src/admin/move/judge.ts";
-const MOVES = "src/catalog/moves.ts";
-const MOVER = "src/admin/move/mover.ts";
-const RESTORE = "src/catalog/restore.ts";
-
-const FENCES = "src/recovery/repair/fences.ts";
 const MOVE_TEST = "tests/integration/catalog/group_move_test.ts";
 const REPAIR_TEST = "tests/integration/recovery/repaired_tenants_test.ts";
 
@@ -21,7 +14,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "move-is-decided-twice",
     what: "a cancellation overwrites the arrival of a group",
     patches: [{
-      file: ENTRIES,
       find: `if: [{ key: ARRIVALS + id, exists: false }],`,
       replace: ``,
     }],
@@ -30,16 +22,13 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "move-cancels-without-refusal",
     what: "the source serves again while the destination may still accept",
     patches: [{
-      file: MOVER,
       find: `await this.#ask("decide", plan)`,
       replace: `await this.#ask("inspect", plan)`,
     }, {
-      file: JUDGE,
       find: `const isReturned =`,
       replace: `if (verdict === "awaited") return undefined;
   const isReturned =`,
     }, {
-      file: MOVER,
       find: `if (arrival.verdict !== "restoring") return arrival;`,
       replace: `if (arrival.verdict !== "restoring") return arrival;
       if (this.#options.cancel) return { ...arrival, verdict: "awaited" };`,
@@ -49,11 +38,9 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "moving-group-can-change",
     what: "the source deletes or replaces a group that is moving",
     patches: [{
-      file: ENTRIES,
       find: `{ key: MOVING + name, exists: false },`,
       replace: ``,
     }, {
-      file: "src/catalog/call_steps.ts",
       find: `!entry.move || entry.isCanceled) return;`,
       replace: `entry.group > 0) return;`,
     }],
@@ -62,7 +49,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "moved-name-is-free",
     what: "a name that has moved can be used again without an override",
     patches: [{
-      file: ENTRIES,
       find: `store(MOVED + hashOf(name), to),`,
       replace: ``,
     }],
@@ -71,19 +57,15 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "move-copies-before-the-fence",
     what: "the destination gets a backup that misses the last writes",
     patches: [{
-      file: MOVER,
       find: `await this.#retry(source, "fence", plan);`,
       replace: ``,
     }, {
-      file: "src/catalog/draft_builder.ts",
       find: `section.fence !== "move" || `,
       replace: ``,
     }, {
-      file: "src/catalog/local_groups.ts",
       find: `await member.fence("move");`,
       replace: `if (isCanceled) await member.fence("move");`,
     }, {
-      file: "src/catalog/catalog.ts",
       find: `entry.move && !member?.status().fenced ? undefined : member`,
       replace: `member`,
     }],
@@ -92,7 +74,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "revival-replaces-its-successor",
     what: "a second host undoes a canceled move again, and discards new writes",
     patches: [{
-      file: RESTORE,
       find: `!(replace && groupOf(old) === move.group)`,
       replace: `!replace`,
     }],
@@ -102,7 +83,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     what:
       "the wrong cluster refuses a plan, so the source serves a second copy",
     patches: [{
-      file: MOVES,
       find: `return to === this.deployment && clusterId === this.#clusterId;`,
       replace: `return true;`,
     }],
@@ -111,7 +91,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "fence-forgets-the-sessions",
     what: "a retry of an applied command is reported as notAppended",
     patches: [{
-      file: "src/rsm/machine_runner.ts",
       find: `return isNew ? "notAppended" : "unknown";`,
       replace: `return "notAppended";`,
     }],
@@ -120,7 +99,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
     id: "client-trusts-a-late-refusal",
     what: "a command that a proxy has repeated is reported as notAppended",
     patches: [{
-      file: "src/rpc/shared_request.ts",
       find: `tookMs < MIN_FENCE_MS`,
       replace: `tookMs >= 0`,
     }],
@@ -135,7 +113,6 @@ const TESTED_BUGS: readonly Mutant[] = [
     what: "a move is canceled because its destination cannot be reached",
     tests: [MOVE_TEST],
     patches: [{
-      file: JUDGE,
       find: `if (orders.lost.includes(to)) return;`,
       replace: `if (orders.force || orders.lost.includes(to)) return;`,
     }],
@@ -146,7 +123,6 @@ const TESTED_BUGS: readonly Mutant[] = [
     what: "a forced move ends on the word of the wrong cluster",
     tests: [MOVE_TEST],
     patches: [{
-      file: JUDGE,
       find: `isOther && verdict === "unknown" ? [plan.to] : [];`,
       replace: `[] as string[];`,
     }],
@@ -157,7 +133,6 @@ const TESTED_BUGS: readonly Mutant[] = [
     what: "a repair revives a tenant whose move was in the lost block",
     tests: [REPAIR_TEST],
     patches: [{
-      file: FENCES,
       find: `return !isTruncated && lostFrames === 0;`,
       replace: `return !isTruncated && lostFrames >= 0;`,
     }],
@@ -168,7 +143,6 @@ const TESTED_BUGS: readonly Mutant[] = [
     what: "a second repair revives a tenant that the first one has fenced",
     tests: [REPAIR_TEST],
     patches: [{
-      file: FENCES,
       find: `countSkipped(lastTerm, term) >= MIN_SKIP;`,
       replace: `countSkipped(lastTerm, term) < -MIN_SKIP;`,
     }],

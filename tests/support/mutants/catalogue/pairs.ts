@@ -6,26 +6,20 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const ENTRIES = "src/catalog/entries.ts";
-const GROUPS = "src/catalog/local_groups.ts";
-
 const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
   {
     id: "replay-deletes-a-draft",
     what:
       "a host that replays an old list deletes the groups that are drafts in it",
     patches: [{
-      file: GROUPS,
       find: `if (isFinal(fate)) return true;`,
       replace: `if (isFinal(fate)) return true;
       if (known.has(group) && !isCurrent) return true;`,
     }, {
-      file: ENTRIES,
       find: `if (isDraftStage && predatesRecovery) {`,
       replace:
         `if (isDraftStage && (predatesRecovery || this.isRecovered?.())) {`,
     }, {
-      file: GROUPS,
       find: `    this.#members = new GroupMembers({`,
       replace:
         `    this.entries.isRecovered = () => options.host.records.isRecovered && !this.#isCurrent;
@@ -36,7 +30,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     id: "recovery-forgets-unlisted-data",
     what: "a name whose entry was lost comes back empty",
     patches: [{
-      file: "src/recovery/force/force_new_cluster.ts",
       find:
         `if (names.isCatalog(group)) more.push(...names.rescueAfter(end()));`,
       replace: ``,
@@ -46,11 +39,9 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     id: "recovery-continues-a-creation",
     what: "a creation that a recovery has rewound starts over, empty",
     patches: [{
-      file: ENTRIES,
       find: `...isUnfinished ? [ifUnchanged(entry, [drop(owner)])] : [],`,
       replace: ``,
     }, {
-      file: ENTRIES,
       find: `drop(entry.name),`,
       replace: `put(entry.name, { stage: "requested" }),`,
     }],
@@ -59,11 +50,9 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     id: "recovery-discards-a-draft",
     what: "a draft is deleted although its promotion may be lost",
     patches: [{
-      file: ENTRIES,
       find: `entry?.stage === "orphaned" ? undefined : numberOf(entry)`,
       replace: `numberOf(entry)`,
     }, {
-      file: "src/recovery/groups/group_names.ts",
       find: `.filter(isEnding);`,
       replace:
         `.filter((one) => isEnding(one) || /^(accepted|restoring)$/.test(one.stage));`,
@@ -76,12 +65,10 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     what:
       "a catalog that has lost an earlier skip issues a stored group's number",
     patches: [{
-      file: "src/recovery/groups/group_names.ts",
       find: `lost + MIN_SKIP`,
       replace: `MIN_SKIP`,
     }, {
       // The term covers the lost skip too, unless the repair has also lost that.
-      file: "src/recovery/force/force_new_cluster.ts",
       find: `countSkipped(forced.lastTerm, term)`,
       replace: `countSkipped(end().term, term)`,
     }],
@@ -90,7 +77,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     id: "force-trusts-a-lost-removal",
     what: "a forced cluster keeps a member whose removal a repair has lost",
     patches: [{
-      file: "src/recovery/force/force_new_cluster.ts",
       find: `newest.index > lastIndex ? stored.snapshot : newest`,
       replace: `newest`,
     }],
@@ -101,7 +87,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     // The scenario truncates logs itself, instead of running `repair`.
     tests: ["tests/integration/cli/named_groups_test.ts"],
     patches: [{
-      file: "src/recovery/repair/repair.ts",
       find: `lastIndex + more.length + 1`,
       replace: `lastIndex + 1`,
     }],
@@ -112,7 +97,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     tests: ["tests/integration/recovery/survivors_test.ts"],
     what: "a forced group starts from the empty snapshot of a former witness",
     patches: [{
-      file: "src/recovery/force/survivors.ts",
       find: `return reader?.bytes === 0;`,
       replace: `return false;`,
     }],
@@ -123,7 +107,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     // The scenario rarely restores an old backup over a full, upgraded group.
     tests: ["tests/integration/catalog/group_restore_test.ts"],
     patches: [{
-      file: "src/host/engine/state_memory.ts",
       find: `usage.isHidden?.()`,
       replace: `false`,
     }],
@@ -134,7 +117,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     // The scenario rarely loses a host's addition in the catalog alone.
     tests: ["tests/integration/cli/named_groups_test.ts"],
     patches: [{
-      file: "src/recovery/force/force_new_cluster.ts",
       find: `? usedIds : []`,
       replace: `? [] : []`,
     }],
@@ -143,7 +125,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     id: "restores-share-the-same-room",
     what: "restores through different hosts together exceed the quota",
     patches: [{
-      file: "src/catalog/draft_builder.ts",
       find: `if (obstacle === null) this`,
       replace: `if (obstacle === "") this`,
     }],
@@ -152,7 +133,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     id: "group-stores-no-name",
     what: "a recovery takes a created group for one that never served",
     patches: [{
-      file: GROUPS,
       find: `await member.recordName(entry.name);`,
       replace: `{}`,
     }],
@@ -161,7 +141,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     id: "creation-ignores-unclaimed-data",
     what: "a name with unclaimed data can be created empty",
     patches: [{
-      file: ENTRIES,
       find: `unclaimed ? [unclaimed.name] : []`,
       replace: `[]`,
     }],
@@ -170,7 +149,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     id: "restore-waits-for-a-failed-group",
     what: "a restore is accepted although the old group cannot be fenced",
     patches: [{
-      file: "src/catalog/restore.ts",
       find: `if (old?.stage !== "active") return;`,
       replace: `if (old?.stage !== "none") return;`,
     }],
@@ -179,7 +157,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     id: "pending-work-is-hidden",
     what: "no problem shows a change that cannot finish",
     patches: [{
-      file: GROUPS,
       find: `    this.#reportIfStuck(entry);
 `,
       replace: ``,
@@ -189,7 +166,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     id: "removed-host-leaves-a-failed-group",
     what: "a removed host exits although it has the data of a failed group",
     patches: [{
-      file: GROUPS,
       find:
         `if (status?.stopped === null || entry?.mayNeedRemovedHost !== false) {`,
       replace:
@@ -200,7 +176,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     id: "draft-migrates",
     what: "a draft migrates before the older hosts have joined it",
     patches: [{
-      file: "src/host/context/upgrades.ts",
       find: `if (own > stored && this.#options.isHidden()) return true;`,
       replace: ``,
     }],
@@ -210,7 +185,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     what:
       "a draft commits a `commandVersion` before the older hosts have joined it",
     patches: [{
-      file: "src/host/member/version_activation.ts",
       find: `...core.conf.addresses, ...hosts`,
       replace: `...core.conf.addresses`,
     }],
@@ -219,7 +193,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     id: "restore-ignores-an-old-host",
     what: "a backup is restored although a host cannot read it",
     patches: [{
-      file: "src/catalog/draft_builder.ts",
       find: `if (outdated !== undefined &&`,
       replace: `if (outdated === null &&`,
     }],
@@ -230,7 +203,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     // The scenario checks versions only without faults, when few hosts are slow.
     tests: ["tests/integration/catalog/group_restore_test.ts"],
     patches: [{
-      file: "src/catalog/draft_builder.ts",
       find: `one.lastContactMs ?? unheardMs`,
       replace: `one.lastContactMs ?? Infinity`,
     }],
@@ -240,7 +212,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     what: "a recovery skips more than its term tells a later restore",
     tests: ["tests/integration/cli/named_groups_test.ts"],
     patches: [{
-      file: "src/recovery/force/force_new_cluster.ts",
       find: `countSkipped(forced.lastTerm, term)`,
       replace: `2 * countSkipped(forced.lastTerm, term)`,
     }],
@@ -249,7 +220,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     id: "creation-keeps-a-lost-number",
     what: "a creation that began before a recovery reuses a group number",
     patches: [{
-      file: GROUPS,
       find: `command && this.entries.predatesRecovery(entry)`,
       replace: `command === null`,
     }],
@@ -258,7 +228,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     id: "clones-share-task-keys",
     what: "the tasks of two clones have the same keys",
     patches: [{
-      file: "src/machines/define/leader/task_runner.ts",
       find: `own?.history ?? `,
       replace: ``,
     }],
@@ -267,7 +236,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     id: "neighbor-shrinks-the-key-limit",
     what: "a full host refuses the idempotency keys of a small group",
     patches: [{
-      file: "src/machines/define/idempotency.ts",
       find: `Math.max(share, margin)`,
       replace: `quota(1) * QUOTA_RATIO`,
     }],
@@ -276,7 +244,6 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
     id: "stream-ends-with-its-group",
     what: "a live query or a feed ends quietly when its group is replaced",
     patches: [{
-      file: "src/host/local_group.ts",
       find:
         `if (!this.#wasDiscarded && this.#member.runner.fence !== "deletion") return;`,
       replace: `if (this.group > 0) return;`,

@@ -27,7 +27,6 @@ export const QUOTAS: readonly Mutant[] = [
     what: "the leader counts only the writes that it has applied",
     tests: QUOTA_TESTS,
     patches: [{
-      file: "src/machines/define/store/staged_store.ts",
       find: `return this.#bytes >= bytes;`,
       replace: `return this.#applied.bytes >= bytes;`,
     }],
@@ -38,7 +37,6 @@ export const QUOTAS: readonly Mutant[] = [
     what: "a postponed timer grows a full store by the size of its failure",
     tests: QUOTA_TESTS,
     patches: [{
-      file: "src/machines/define/leader/growth.ts",
       find: `return isInternal(table) ? 0 : measureRecord(key, value);`,
       replace: `return measureRecord(key, value);`,
     }],
@@ -49,7 +47,6 @@ export const QUOTAS: readonly Mutant[] = [
     what: "an insert that also updates a row uses the reserve",
     tests: MODEL_RUNS,
     patches: [{
-      file: "src/machines/define/leader/growth.ts",
       find: `rows > 0 || timers > 0 && !changesRow`,
       replace: `(rows > 0 || timers > 0) && !changesRow`,
     }],
@@ -60,7 +57,6 @@ export const QUOTAS: readonly Mutant[] = [
     what: "a command that only adds a timer uses the reserve",
     tests: MODEL_RUNS,
     patches: [{
-      file: "src/machines/define/leader/growth.ts",
       find: `if (table === TIMERS) timers += added;`,
       replace: ``,
     }],
@@ -71,7 +67,6 @@ export const QUOTAS: readonly Mutant[] = [
     what: "an update that starts a timer fails at the quota",
     tests: MODEL_RUNS,
     patches: [{
-      file: "src/machines/define/leader/growth.ts",
       find: `timers > 0 && !changesRow`,
       replace: `timers > 0`,
     }],
@@ -82,7 +77,6 @@ export const QUOTAS: readonly Mutant[] = [
     what: "a large update fails at the quota",
     tests: MODEL_RUNS,
     patches: [{
-      file: "src/machines/define/leader/growth.ts",
       find: `isNew ? "new"`,
       replace: `isNew || bytes > 1_024 ? "new"`,
     }],
@@ -93,7 +87,6 @@ export const QUOTAS: readonly Mutant[] = [
     what: "updates leave no room for timers",
     tests: MODEL_RUNS,
     patches: [{
-      file: "src/machines/define/leader/growth.ts",
       find: `update: 0.4`,
       replace: `update: 1`,
     }],
@@ -104,7 +97,6 @@ export const QUOTAS: readonly Mutant[] = [
     what: "timers get no more of the reserve than updates",
     tests: MODEL_RUNS,
     patches: [{
-      file: "src/machines/define/leader/growth.ts",
       find: `timer: 1 }`,
       replace: `timer: 0.4 }`,
     }],
@@ -115,7 +107,6 @@ export const QUOTAS: readonly Mutant[] = [
     what: "idempotency keys use up the reserve of updates and timers",
     tests: MODEL_RUNS,
     patches: [{
-      file: "src/machines/define/leader/growth.ts",
       find: ` + measureKeys(store)`,
       replace: ``,
     }],

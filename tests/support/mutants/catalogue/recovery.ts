@@ -13,7 +13,6 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "members that were restored from different backups form one cluster",
     tests: ["tests/integration/recovery/restore_test.ts"],
     patches: [{
-      file: "src/recovery/restore/restore.ts",
       find: `[deployment, group, addresses, digest]`,
       replace: `[deployment, group, addresses]`,
     }],
@@ -24,7 +23,6 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "different skip entries have the same index and term",
     tests: ["tests/integration/recovery/restore_test.ts"],
     patches: [{
-      file: "src/rsm/restore_group.ts",
       find: `{ index, term: firstTerm }`,
       replace: `{ index, term: term + 1 }`,
     }],
@@ -35,7 +33,6 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "two restores of one backup hand out the same numbers",
     tests: ["tests/unit/codec/recovery_term_test.ts"],
     patches: [{
-      file: "src/codec/recovery_term.ts",
       find: `isUsable ? now :`,
       replace: `isUsable ? last + FALLBACK_TERMS :`,
     }],
@@ -46,7 +43,6 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "a recovered group hands out the ctx.id of a lost command",
     tests: ["tests/integration/recovery/unique_numbers_test.ts"],
     patches: [{
-      file: "src/machines/define/leader/fork.ts",
       find: `this.#state.idOffset + `,
       replace: ``,
     }],
@@ -57,7 +53,6 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "a member that is restored again overwrites the log of its group",
     tests: ["tests/unit/core/election_restored_test.ts"],
     patches: [{
-      file: "src/core/election.ts",
       find: ` && !isOnlyRestored`,
       replace: ``,
     }],
@@ -68,7 +63,6 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "a cluster with the old name does not refuse the old member ids",
     tests: ["tests/integration/recovery/restore_test.ts"],
     patches: [{
-      file: "src/recovery/restore/restore.ts",
       find: `voters: ids,
     removed,`,
       replace: `voters: ids,`,
@@ -80,7 +74,6 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "a backup that was replaced after its verification is restored",
     tests: ["tests/integration/recovery/restore_test.ts"],
     patches: [{
-      file: "src/recovery/restore/restore.ts",
       find: `if (read.digest === digest) continue;`,
       replace: `if (read.groups.length === groups.length) continue;`,
     }],
@@ -91,7 +84,6 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "a member starts from the data of an interrupted recovery",
     tests: ["tests/integration/recovery/storages_test.ts"],
     patches: [{
-      file: "src/host/startup/tombstones.ts",
       find: `if (this.#recovery?.isFinished !== false) return;`,
       replace: `if (this.#lastIndex !== null) return;`,
     }],
@@ -102,7 +94,6 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "an interrupted recovery is never finished",
     tests: ["tests/integration/recovery/storages_test.ts"],
     patches: [{
-      file: "src/recovery/groups/write_storage.ts",
       find:
         `if ((await readRecovery(target))?.isFinished === false) return false;`,
       replace: ``,
@@ -114,7 +105,6 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "a recovery overwrites data that has accepted writes",
     tests: ["tests/integration/recovery/start_test.ts"],
     patches: [{
-      file: "src/recovery/groups/write_storage.ts",
       find: `return isUsed ||`,
       replace: `return isUsed &&`,
     }],
@@ -125,7 +115,6 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "a plan creates a cluster on a server that it is not for",
     tests: ["tests/integration/recovery/storages_test.ts"],
     patches: [{
-      file: "src/recovery/force/force_new_cluster.ts",
       find: `(storageId ?? owner.storageId)`,
       replace: `(owner.storageId ?? storageId)`,
     }],
@@ -136,7 +125,6 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "a server that has lost its new storage forces a second cluster",
     tests: ["tests/integration/recovery/storages_test.ts"],
     patches: [{
-      file: "src/recovery/force/force_new_cluster.ts",
       find: `record.storageId !== targetId`,
       replace: `record.storageId === targetId`,
     }],
@@ -147,7 +135,6 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "the survivor can revive the old cluster",
     tests: ["tests/integration/recovery/storages_test.ts"],
     patches: [{
-      file: "src/host/startup/tombstones.ts",
       find: `throw retired(record.successor);`,
       replace: `continue;`,
     }],
@@ -158,7 +145,6 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "two servers that were recovered separately both accept writes",
     tests: ["tests/integration/recovery/mistakes_test.ts"],
     patches: [{
-      file: "src/host/raft_host.ts",
       find:
         `await this.#discovery.requireOnlyCluster(settings, stored, hasRun);`,
       replace: ``,
@@ -170,7 +156,6 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "data that was restored on the wrong server starts there",
     tests: ["tests/integration/recovery/mistakes_test.ts"],
     patches: [{
-      file: "src/host/raft_host.ts",
       find: `if (!hasRun && address !== this.address) {`,
       replace: `if (address === undefined) {`,
     }],
@@ -181,7 +166,6 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "a repair makes the data of an interrupted recovery look complete",
     tests: ["tests/integration/recovery/storages_test.ts"],
     patches: [{
-      file: "src/recovery/repair/salvage.ts",
       find: `!await hasAnyRun(members)`,
       replace: `await hasAnyRun(members)`,
     }],
@@ -192,7 +176,6 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "a key-value storage starts empty beside a restored log",
     tests: ["tests/integration/recovery/storages_test.ts"],
     patches: [{
-      file: "storage/kv/database_folder.ts",
       find: `if (holdsLog(place))`,
       replace: `if (holdsLog(place) && !place)`,
     }],
@@ -203,7 +186,6 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "a log starts empty beside a restored key-value storage",
     tests: ["tests/integration/recovery/storages_test.ts"],
     patches: [{
-      file: "storage/wal/directory.ts",
       find: `requireNoDatabase(fileSystem, directory);`,
       replace: ``,
     }],
@@ -215,7 +197,6 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
       "an unregistered member rejoins its group after losing votes and entries",
     tests: ["tests/integration/recovery/salvage_test.ts"],
     patches: [{
-      file: "src/recovery/repair/repair.ts",
       find: `isRegistered || others.length > 0`,
       replace: `isRegistered`,
     }],
@@ -226,7 +207,6 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "the only member assigns the revisions of its lost entries again",
     tests: ["tests/integration/recovery/repair_test.ts"],
     patches: [{
-      file: "src/recovery/repair/repair.ts",
       find: `catalog.countSkip(group, skipped)`,
       replace: `1`,
     }],
@@ -237,7 +217,6 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "the tombstones of lost members replace those of destroyed members",
     tests: ["tests/integration/recovery/salvage_test.ts"],
     patches: [{
-      file: "src/recovery/groups/copy_group.ts",
       find: `(stored?.lastIndex ?? 0) + 1`,
       replace: `1`,
     }],
@@ -248,7 +227,6 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "a group that has lost all its data is kept as if it were new",
     tests: ["tests/integration/recovery/salvage_test.ts"],
     patches: [{
-      file: "src/recovery/repair/repair.ts",
       find: `if (lastIndex === 0 && trace.hasData) return [];`,
       replace: ``,
     }],

@@ -14,7 +14,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "a command writes the old rows that it reads",
     tests: ["tests/integration/machines/define/releases/old_rows_test.ts"],
     patches: [{
-      file: "src/machines/define/state/transaction.ts",
       find: `? copyBytes(encodeCborBorrowed(value, Infinity))`,
       replace: `? undefined`,
     }],
@@ -25,7 +24,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "an edit is compared with the row before its migration",
     tests: ["tests/integration/machines/define/releases/old_rows_test.ts"],
     patches: [{
-      file: "src/machines/define/state/transaction.ts",
       find: `bytes: unedited`,
       replace: `bytes`,
     }],
@@ -36,7 +34,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "a migration may grow the rows past the quota",
     tests: ["tests/integration/machines/define/releases/quota_check_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/quota_check.ts",
       find: `rewrite.peak + upgradeBytes`,
       replace: `upgradeBytes`,
     }],
@@ -47,7 +44,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "existing indexes count as growth",
     tests: ["tests/integration/machines/define/releases/quota_check_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/forecast.ts",
       find: `this.indexGrowth -= measureKeyOnly(values + key)`,
       replace: `continue`,
     }],
@@ -58,7 +54,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "a paused migration counts against the next release",
     tests: ["tests/integration/machines/define/releases/quota_check_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/forecast.ts",
       find: `if (begun.length > 0) {`,
       replace: `if (false) {`,
     }],
@@ -69,7 +64,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "a release needs free space although it adds nothing",
     tests: ["tests/integration/machines/define/releases/quota_check_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/quota_check.ts",
       find: `growth === 0 || isSmall || `,
       replace: ``,
     }],
@@ -80,7 +74,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "only the final size of a rewrite is checked",
     tests: ["tests/integration/machines/define/releases/rewrite_quota_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/forecast.ts",
       find: `Math.max(this.peak, this.total)`,
       replace: `Math.max(0, this.total)`,
     }],
@@ -91,7 +84,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "the peak is predicted for another order of the tables",
     tests: ["tests/integration/machines/define/releases/rewrite_quota_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/release_check.ts",
       find: `rename(a) < rename(b)`,
       replace: `a < b`,
     }],
@@ -102,7 +94,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "one full group stops a rollout",
     tests: ["tests/integration/machines/define/releases/rewrite_quota_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/quota_check.ts",
       find: ` || isSmall`,
       replace: ``,
     }],
@@ -113,7 +104,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "small releases grow the state past the reserve",
     tests: ["tests/integration/machines/define/releases/rewrite_quota_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/quota_check.ts",
       find: `this.#usage.endOfReserve()`,
       replace: `Infinity`,
     }],
@@ -124,7 +114,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "each step of a rewrite gets a new allowance",
     tests: ["tests/integration/machines/define/releases/rewrite_quota_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/migrations.ts",
       find: `encodeCbor(spent)`,
       replace: `encodeCbor(0)`,
     }],
@@ -135,7 +124,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "deleted rows still count against a release",
     tests: ["tests/integration/machines/define/releases/quota_check_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/release_check.ts",
       find: `if (needsRescan) this.#scan = "due";`,
       replace: ``,
     }],
@@ -146,7 +134,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "the groups of a host count on the same free space",
     tests: ["tests/integration/machines/define/releases/quota_check_test.ts"],
     patches: [{
-      file: "src/host/engine/state_memory.ts",
       find: `this.bytes + reservedBytes`,
       replace: `this.bytes`,
     }],
@@ -157,7 +144,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "an idle group misses that another has freed space",
     tests: ["tests/integration/machines/define/releases/quota_check_test.ts"],
     patches: [{
-      file: "src/host/member/member.ts",
       find: ` && !this.#release.needsTicks`,
       replace: ``,
     }],
@@ -168,7 +154,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "a repair overwrites a row that has changed",
     tests: ["tests/unit/machines/define/releases/repair_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/repair.ts",
       find: ` || computeEtag(old) !== etag`,
       replace: ``,
     }],
@@ -179,7 +164,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "a corrected row is stored with the leader's version",
     tests: ["tests/unit/machines/define/releases/repair_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/repair.ts",
       find: `sortKey, row.revision, bytes`,
       replace: `sortKey, release.version, bytes`,
     }],
@@ -190,7 +174,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "a repair stores a row that its schema refuses",
     tests: ["tests/unit/machines/define/releases/repair_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/repair.ts",
       find: `createRowCheck(store, release, table, maxBytes)?.(sortKey, row);`,
       replace: ``,
     }],
@@ -201,7 +184,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "an upgrade reads the state before a pending repair",
     tests: ["tests/unit/machines/define/releases/repair_test.ts"],
     patches: [{
-      file: "src/machines/define/leader/fork_state.ts",
       find: `this.#withRecent(applied.fork())`,
       replace: `applied`,
     }],
@@ -212,7 +194,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "a stuck migration keeps its backoff after a repair",
     tests: ["tests/unit/machines/define/releases/repair_test.ts"],
     patches: [{
-      file: "src/machines/define/leader/fork.ts",
       find: `this.#source.retryMigration();`,
       replace: `{}`,
     }],
@@ -223,7 +204,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "no row can be repaired once all members run a refused release",
     tests: ["tests/unit/machines/define/releases/repair_test.ts"],
     patches: [{
-      file: "src/rsm/speculation.ts",
       find: ` && !isExempt`,
       replace: ``,
     }],
@@ -245,7 +225,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "a page of large rows has no size limit",
     tests: ["tests/integration/cli/data_commands_test.ts"],
     patches: [{
-      file: "src/machines/define/browse.ts",
       find: `bytes > MAX_PAGE_BYTES`,
       replace: `false`,
     }],
@@ -256,7 +235,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "the monitoring token can read rows",
     tests: ["tests/integration/admin/access_test.ts"],
     patches: [{
-      file: "src/admin/tables/routes.ts",
       find: `"/data/rows", guard, "operate"`,
       replace: `"/data/rows", guard, "read"`,
     }],
@@ -267,7 +245,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "an operator's query for a user leaves no trace",
     tests: ["tests/integration/admin/caller_test.ts"],
     patches: [{
-      file: "src/admin/tables/routes.ts",
       find: `audit(c, member, action, run, "operatorRead")`,
       replace: `run()`,
     }],
@@ -278,7 +255,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "the next page of an index starts at the key of a row",
     tests: ["tests/integration/cli/index_pages_test.ts"],
     patches: [{
-      file: "src/machines/define/browse.ts",
       find: `last = position;`,
       replace: `last = key;`,
     }],
@@ -289,7 +265,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "a release that only changes a field is not checked",
     tests: ["tests/unit/machines/define/state/fields_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/release.ts",
       find: `["field", fields.get(name)?.constraint]`,
       replace: `["field", fields.size]`,
     }],
@@ -301,7 +276,6 @@ export const REPAIRS: readonly Mutant[] = [
       "the leader stores its own initial value after a query has read another",
     tests: ["tests/unit/machines/define/state/fields_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/migrations.ts",
       find: `pinned ? pinned.value : `,
       replace: ``,
     }],
@@ -312,7 +286,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "a release reads an initial value that its schema rejects",
     tests: ["tests/unit/machines/define/state/fields_test.ts"],
     patches: [{
-      file: "src/machines/define/state/field.ts",
       find: `if (accepts(value)) `,
       replace: ``,
     }],
@@ -323,7 +296,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "two builds of a release pin different values",
     tests: ["tests/unit/machines/define/state/fields_test.ts"],
     patches: [{
-      file: "src/machines/define/state/field.ts",
       find: `schema ? "" : idOfRelease(fingerprint(shape))`,
       replace: `idOfRelease(fingerprint(constraint))`,
     }],
@@ -334,7 +306,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "a second member's initial value replaces the first",
     tests: ["tests/unit/machines/define/state/fields_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/repair.ts",
       find: `return first ? [] :`,
       replace: `return first && !value ? [] :`,
     }],
@@ -345,7 +316,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "a table can be added to a migration that has run",
     tests: ["tests/integration/machines/define/releases/invalid_data_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/release_record.ts",
       find: `if (added !== undefined) {`,
       replace: `if (added === "") {`,
     }],
@@ -356,7 +326,6 @@ export const REPAIRS: readonly Mutant[] = [
     what: "invalid rows are no longer listed after a restart",
     tests: ["tests/integration/machines/define/releases/invalid_data_test.ts"],
     patches: [{
-      file: "src/machines/define/releases/release_record.ts",
       find: `if (own === current) return wasExempt;`,
       replace: `if (own === current) return wasExempt && false;`,
     }],

@@ -5,14 +5,6 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const PROGRESS = "src/core/progress.ts";
-const RAFT = "src/core/raft.ts";
-const RAFT_LOG = "src/core/raft_log.ts";
-const READS = "src/core/reads.ts";
-const REPLICATION = "src/core/replication.ts";
-const TERM_RUNS = "src/core/term_runs.ts";
-const TRACKER = "src/core/tracker.ts";
-
 /** The commit index. */
 const COMMITS: readonly Mutant[] = [
   {
@@ -20,7 +12,6 @@ const COMMITS: readonly Mutant[] = [
     hazard: "H21, §3.6.2",
     what: "a leader commits an entry of an earlier term by counting copies",
     patches: [{
-      file: RAFT,
       find:
         `if (index < from || this.log.runs.termAt(index) !== this.term) return false;`,
       replace: `if (index < from) return false;`,
@@ -31,7 +22,6 @@ const COMMITS: readonly Mutant[] = [
     hazard: "H21, §6.4",
     what: "a new leader appends no entry of its own term",
     patches: [{
-      file: RAFT,
       find:
         `this.log.append({ type: "noop", term: this.term, index, ...this.#offer });
     this.uncommittedFrom = index + 1;`,
@@ -43,7 +33,6 @@ const COMMITS: readonly Mutant[] = [
     hazard: "H30",
     what: "half of an even number of voters counts as a majority",
     patches: [{
-      file: TRACKER,
       find: `return Math.floor(voterCount / 2) + 1;`,
       replace: `return Math.ceil(voterCount / 2);`,
     }],
@@ -53,7 +42,6 @@ const COMMITS: readonly Mutant[] = [
     hazard: "H30, §4.3",
     what: "the new half of a joint configuration commits entries alone",
     patches: [{
-      file: TRACKER,
       find: `return Math.min(
     majorityIndex(voters, acked),
     majorityIndex(votersOutgoing, acked),
@@ -66,7 +54,6 @@ const COMMITS: readonly Mutant[] = [
     hazard: "H30, §4.3",
     what: "the new half of a joint configuration elects a leader alone",
     patches: [{
-      file: TRACKER,
       find: `if (incoming === outgoing) return incoming;`,
       replace:
         `if (incoming !== outgoing || voters.length > 0) return incoming;`,
@@ -77,7 +64,6 @@ const COMMITS: readonly Mutant[] = [
     hazard: "H30",
     what: "a leader counts learners when it commits entries",
     patches: [{
-      file: TRACKER,
       find: `const index = jointIndex(voters, votersOutgoing, acked);`,
       replace: `const index = jointIndex(
       [...voters, ...this.conf.learners],
@@ -92,7 +78,6 @@ const COMMITS: readonly Mutant[] = [
     what:
       "a new leader counts its own copy of its first entry before the flush",
     patches: [{
-      file: RAFT,
       find: `this.uncommittedFrom = index + 1;`,
       replace: `this.uncommittedFrom = index + 1;
     own?.maybeUpdate(index);`,
@@ -104,7 +89,6 @@ const COMMITS: readonly Mutant[] = [
     what:
       "after a flush, a leader also counts its entries in unfinished writes",
     patches: [{
-      file: REPLICATION,
       find: `if (own?.maybeUpdate(raft.log.stableIndex)) {`,
       replace: `if (own?.maybeUpdate(raft.log.writtenIndex)) {`,
     }],
@@ -118,7 +102,6 @@ const COMMITS: readonly Mutant[] = [
       "tests/unit/core/tail_test.ts",
     ],
     patches: [{
-      file: RAFT_LOG,
       find: `limit = Math.min(limit, write.firstIndex - 1);`,
       replace: `limit = Math.min(limit, this.writtenIndex);`,
     }],
@@ -129,7 +112,6 @@ const COMMITS: readonly Mutant[] = [
     what:
       "a heartbeat's commit index can exceed what the follower acknowledged",
     patches: [{
-      file: READS,
       find: `Math.min(progress.countedIndex, raft.log.commitIndex);`,
       replace: `raft.log.commitIndex;`,
     }],
@@ -139,7 +121,6 @@ const COMMITS: readonly Mutant[] = [
     hazard: "H31",
     what: "heartbeats do not raise the commit index of followers",
     patches: [{
-      file: READS,
       find: `Math.min(progress.countedIndex, raft.log.commitIndex);`,
       replace: `0;`,
     }],
@@ -150,7 +131,6 @@ const COMMITS: readonly Mutant[] = [
     what: "a leader does not send a new commit index to its followers at once",
     patches: [
       {
-        file: REPLICATION,
         find: `releaseHeldReads(raft);
   broadcastAppend(raft);`,
         replace: `releaseHeldReads(raft);`,
@@ -162,7 +142,6 @@ const COMMITS: readonly Mutant[] = [
     hazard: "H24",
     what: "a follower commits entries that may differ from the leader's",
     patches: [{
-      file: REPLICATION,
       find: `log.commitTo(Math.min(commitIndex, matched));`,
       replace: `log.commitTo(Math.min(commitIndex, log.lastIndex));`,
     }],
@@ -176,7 +155,6 @@ const APPENDS: readonly Mutant[] = [
     hazard: "H45, §3.8",
     what: "a follower acknowledges entries before they are on disk",
     patches: [{
-      file: REPLICATION,
       find: `"acknowledged index <= lastIndex");
   raft.sendAfterPersist({`,
       replace: `"acknowledged index <= lastIndex");
@@ -188,7 +166,6 @@ const APPENDS: readonly Mutant[] = [
     hazard: "H24",
     what: "a follower acknowledges entries that may differ from the leader's",
     patches: [{
-      file: REPLICATION,
       find: `acknowledge(raft, message.from, matched);`,
       replace: `acknowledge(raft, message.from, log.lastIndex);`,
     }],
@@ -198,7 +175,6 @@ const APPENDS: readonly Mutant[] = [
     hazard: "H23",
     what: "a follower deletes all entries after the last entry of an append",
     patches: [{
-      file: RAFT_LOG,
       find: `return prev.index + entries.length;
   }`,
       replace: `const end = prev.index + entries.length;
@@ -214,7 +190,6 @@ const APPENDS: readonly Mutant[] = [
     hazard: "§3.5",
     what: "a follower keeps its own entries that conflict with the leader's",
     patches: [{
-      file: RAFT_LOG,
       find: `if (entry === undefined || !this.matches(entry)) break;`,
       replace:
         `if (entry === undefined || entry.index > this.lastIndex) break;`,
@@ -225,7 +200,6 @@ const APPENDS: readonly Mutant[] = [
     hazard: "H25",
     what: "a follower rejects an append that starts in its compacted entries",
     patches: [{
-      file: REPLICATION,
       find: `if (prevLogIndex < log.commitIndex) {`,
       replace: `if (prevLogIndex < 0) {`,
     }],
@@ -235,7 +209,6 @@ const APPENDS: readonly Mutant[] = [
     hazard: "§3.5",
     what: "a follower does not compare the term of the entry before an append",
     patches: [{
-      file: RAFT_LOG,
       find: `if (!this.matches(prev)) return undefined;`,
       replace: `if (prev.index > this.lastIndex) return undefined;`,
     }],
@@ -246,12 +219,10 @@ const APPENDS: readonly Mutant[] = [
     what: "a missing entry counts as an entry of term 0",
     patches: [
       {
-        file: REPLICATION,
         find: `log.runs.termAt(progress.nextIndex - 1) === undefined ||`,
         replace: `progress.nextIndex < 1 ||`,
       },
       {
-        file: RAFT_LOG,
         find: `return this.runs.termAt(id.index) === id.term;`,
         replace: `return (this.runs.termAt(id.index) ?? 0) === id.term;`,
       },
@@ -262,7 +233,6 @@ const APPENDS: readonly Mutant[] = [
     hazard: "H26",
     what: "a late rejection lowers the index that a follower has acknowledged",
     patches: [{
-      file: PROGRESS,
       find: `if (rejected <= this.matchIndex) return false;`,
       replace: `this.matchIndex = Math.min(this.matchIndex, hint);`,
     }],
@@ -272,7 +242,6 @@ const APPENDS: readonly Mutant[] = [
     hazard: "H26",
     what: "a late rejection of an earlier probe changes the current probe",
     patches: [{
-      file: PROGRESS,
       find: `if (this.nextIndex - 1 !== rejected) return false;`,
       replace: ``,
     }],
@@ -282,7 +251,6 @@ const APPENDS: readonly Mutant[] = [
     hazard: "–",
     what: "the search for a matching entry skips a term that both logs have",
     patches: [{
-      file: TERM_RUNS,
       find: `while (i >= 0 && (this.#runs[i]?.term ?? 0) > term) i--;`,
       replace: `while (i >= 0 && (this.#runs[i]?.term ?? 0) >= term) i--;`,
     }],
@@ -292,7 +260,6 @@ const APPENDS: readonly Mutant[] = [
     hazard: "H26, H32",
     what: "a leader does not switch to probing after a rejected append",
     patches: [{
-      file: REPLICATION,
       find: `if (progress.state === "replicate") progress.becomeProbe();
   maybeSendAppend(raft, from, "always");`,
       replace: `maybeSendAppend(raft, from, "always");`,
@@ -303,7 +270,6 @@ const APPENDS: readonly Mutant[] = [
     hazard: "H32, H34",
     what: "a leader keeps probing after a response confirms the known match",
     patches: [{
-      file: REPLICATION,
       find:
         `const probed = progress.state === "probe" && progress.matchIndex === index;`,
       replace: `const probed = false;`,
@@ -314,7 +280,6 @@ const APPENDS: readonly Mutant[] = [
     hazard: "H81",
     what: "a leader assumes that a new member already has the whole log",
     patches: [{
-      file: TRACKER,
       find: `const added = this.#newProgress(id, 0, Math.max(lastIndex, 1));`,
       replace: `const added = this.#newProgress(id, lastIndex, lastIndex + 1);`,
     }],

@@ -5,11 +5,6 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const CODEC = "src/rsm/command_codec.ts";
-const OUTCOMES = "src/rsm/outcomes.ts";
-const RUNNER = "src/rsm/machine_runner.ts";
-const SECTION = "src/rsm/session_snapshot.ts";
-
 /** All mutants of this file. */
 export const RUNNER_MUTANTS: readonly Mutant[] = [
   {
@@ -18,7 +13,6 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     what: "a machine restores a snapshot whose content has the wrong index",
     tests: ["tests/unit/rsm/runner_snapshots_test.ts"],
     patches: [{
-      file: RUNNER,
       find: `if (restored.index !== meta.index) {`,
       replace: `if (restored.index < 0) {`,
     }],
@@ -29,7 +23,6 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     what: "a machine restores a snapshot that is older than its state",
     tests: ["tests/unit/rsm/runner_snapshots_test.ts"],
     patches: [{
-      file: RUNNER,
       find: `this.#assertNotBehind("restore a snapshot at index", meta.index);`,
       replace: "",
     }],
@@ -43,7 +36,6 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
       "tests/unit/host/raft_group_test.ts",
     ],
     patches: [{
-      file: RUNNER,
       find: `return this.#pending.then(() => this.query(query));`,
       replace: `return this.#machine.query(query);`,
     }],
@@ -54,7 +46,6 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     what: "a machine is used again after an apply has failed",
     tests: ["tests/unit/rsm/machine_runner_test.ts"],
     patches: [{
-      file: RUNNER,
       find: `this.#failure = fatalError(action, cause, index);
     return this.#failure;`,
       replace: `return fatalError(action, cause, index);`,
@@ -66,7 +57,6 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     what: "a caller can change the stored result of a command",
     tests: ["tests/unit/rsm/runner_sessions_test.ts"],
     patches: [{
-      file: OUTCOMES,
       find: `decodeCbor(copyBytes(bytes)) as R`,
       replace: `decodeCbor(bytes) as R`,
     }],
@@ -77,7 +67,6 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     what: "a machine can change a log entry by changing its command",
     tests: ["tests/unit/rsm/command_codec_test.ts"],
     patches: [{
-      file: CODEC,
       find: `decodeOwnCbor(withoutRequestHeader(data))`,
       replace: `decodeCbor(withoutRequestHeader(data))`,
     }],
@@ -88,7 +77,6 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     what: "the digest of a command depends on the order of its fields",
     tests: ["tests/unit/codec/value_hash_test.ts"],
     patches: [{
-      file: "src/codec/value_hash.ts",
       find: `lowSum = (lowSum + own.low) | 0;`,
       replace: `lowSum = (31 * lowSum + own.low) | 0;`,
     }],
@@ -99,7 +87,6 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     what: "a machine applies entries although earlier ones are missing",
     tests: ["tests/unit/rsm/machine_runner_test.ts"],
     patches: [{
-      file: RUNNER,
       find: `if (index !== next) {`,
       replace: `if (index < next) {`,
     }],
@@ -110,7 +97,6 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     what: "a restarted machine with its own disk skips numbers a second time",
     tests: ["tests/unit/rsm/machine_runner_test.ts"],
     patches: [{
-      file: RUNNER,
       find: `this.#planControl(control, entry, isOnDisk ? undefined : batch);`,
       replace: `this.#planControl(control, entry, batch);`,
     }],
@@ -121,7 +107,6 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     what: "a machine can return more results than it received commands",
     tests: ["tests/unit/rsm/machine_runner_test.ts"],
     patches: [{
-      file: OUTCOMES,
       find: `if (results.length !== commandCount) {`,
       replace: `if (results.length < commandCount) {`,
     }],
@@ -132,7 +117,6 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     what: "the checksum of the sessions in a snapshot is not verified",
     tests: ["tests/unit/rsm/runner_snapshots_test.ts"],
     patches: [{
-      file: SECTION,
       find: `frame[1] !== sessions.checksum() || `,
       replace: ``,
     }],
@@ -143,7 +127,6 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     what: "a member whose log is missing commands still answers queries",
     tests: ["tests/unit/host/membership/witness_test.ts"],
     patches: [{
-      file: RUNNER,
       find: `if (entry.type === "omitted") this.#isMissingCommands = true;`,
       replace: ``,
     }],
@@ -154,7 +137,6 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     what: "a retry gets no result after a snapshot was restored",
     tests: ["tests/unit/rsm/runner_snapshots_test.ts"],
     patches: [{
-      file: RUNNER,
       find: `results: this.#results.capture(),`,
       replace: `results: [],`,
     }],

@@ -5,14 +5,9 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const MEMBERSHIP = "src/core/membership.ts";
-const READ_STATE = "src/core/state/reads.ts";
-const READS = "src/core/reads.ts";
 const REPLICATION = "src/core/replication.ts";
 const STEP = "src/core/step.ts";
-const TERM_RUNS = "src/core/term_runs.ts";
 const TICK = "src/core/tick.ts";
-const TRANSFER = "src/core/transfer.ts";
 
 /** Snapshots. */
 const SNAPSHOT_MUTANTS: readonly Mutant[] = [
@@ -22,7 +17,6 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what: "a member acknowledges a snapshot that contradicts a committed entry",
     tests: ["tests/unit/core/membership/disk_test.ts"],
     patches: [{
-      file: "src/core/log_conflict.ts",
       find: `index = conflictAt(log, message.snapshot);`,
       replace: ``,
     }],
@@ -33,7 +27,6 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what: "a snapshot is stored although it contradicts a committed entry",
     tests: ["tests/unit/host/snapshots/receiving_test.ts"],
     patches: [{
-      file: "src/host/snapshots/receiver.ts",
       find: `snapshot.term < (core.termAt(core.commitIndex) ?? 0)`,
       replace: `false`,
     }],
@@ -44,7 +37,6 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what: "a member reads at the index of a leader with another log",
     tests: ["tests/unit/core/log_conflict_test.ts"],
     patches: [{
-      file: "src/core/log_conflict.ts",
       find: `index = conflictAt(log, message);`,
       replace: ``,
     }],
@@ -55,7 +47,6 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what: "a deposed leader's uncommitted entry stops a member",
     tests: ["tests/unit/core/log_conflict_test.ts"],
     patches: [{
-      file: "src/core/log_conflict.ts",
       find: `if (index <= committed) raft.conflict`,
       replace: `raft.conflict`,
     }],
@@ -66,7 +57,6 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what: "a member follows the second leader of a term",
     tests: ["tests/unit/host/health/log_conflict_test.ts"],
     patches: [{
-      file: "src/core/log_conflict.ts",
       find: `if (Math.min(rival, start.index) > restoredThrough) {`,
       replace: `if (false) {`,
     }],
@@ -77,7 +67,6 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what: "a leader with a compacted log overwrites committed entries",
     tests: ["tests/unit/host/health/log_conflict_test.ts"],
     patches: [{
-      file: "src/core/log_conflict.ts",
       find:
         `index = Math.min(index, conflictAt(log, before), conflictAt(log, start));`,
       replace: ``,
@@ -89,7 +78,6 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what: "a member acknowledges entries that a rival of its leader has sent",
     tests: ["tests/unit/host/health/log_conflict_test.ts"],
     patches: [{
-      file: "src/core/log_conflict.ts",
       find: `return refuseUnsent(raft, message);`,
       replace: `return false;`,
     }],
@@ -100,7 +88,6 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what: "a member whose log conflicts starts again",
     tests: ["tests/unit/host/health/log_conflict_test.ts"],
     patches: [{
-      file: "src/host/health/divergence.ts",
       find: `tasks.start(save({ index, message, isLogConflict: true }));`,
       replace: ``,
     }],
@@ -111,7 +98,6 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what: "a member that lists only itself adds others",
     tests: ["tests/unit/host/startup/discovery_test.ts"],
     patches: [{
-      file: "src/host/membership/memberships.ts",
       find: `this.#context.settings.mustStayAlone`,
       replace: `false`,
     }],
@@ -122,7 +108,6 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what: "a member that lists only itself starts in a larger group",
     tests: ["tests/unit/host/startup/discovery_test.ts"],
     patches: [{
-      file: "src/host/startup/first_start.ts",
       find: `conf.addresses.length > 1`,
       replace: `false`,
     }],
@@ -137,7 +122,6 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
       "tests/unit/core/progress_test.ts",
     ],
     patches: [{
-      file: MEMBERSHIP,
       find: `if (snapshot.index <= log.commitIndex) return false;`,
       replace: `if (snapshot.index <= 0) return false;`,
     }],
@@ -148,7 +132,6 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what:
       "a snapshot deletes later entries although the log already matches it",
     patches: [{
-      file: MEMBERSHIP,
       find: `if (log.matches(snapshot)) return false;`,
       replace: ``,
     }],
@@ -158,7 +141,6 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     hazard: "H69",
     what: "a member that installs a snapshot keeps its old configuration",
     patches: [{
-      file: MEMBERSHIP,
       find: `raft.tracker.switchTo(snapshot.conf, raft.log.lastIndex);`,
       replace: ``,
     }],
@@ -168,7 +150,6 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     hazard: "H68, H69",
     what: "a leader sends an older snapshot with the current configuration",
     patches: [{
-      file: REPLICATION,
       find: `term: raft.term,
     snapshot,`,
       replace: `term: raft.term,
@@ -181,7 +162,6 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what:
       "a member installs a snapshot whose configuration does not contain it",
     patches: [{
-      file: MEMBERSHIP,
       find: `return allMembers(snapshot.conf).includes(raft.id) ||
     !raft.tracker.progress.has(raft.id);`,
       replace: `return allMembers(snapshot.conf).length > 0;`,
@@ -193,7 +173,6 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     what:
       "a leader sends no more entries after a follower installed a snapshot",
     patches: [{
-      file: REPLICATION,
       find: `} else if (progress.matchIndex + 1 >= raft.log.firstIndex) {
     progress.becomeReplicate();
   }`,
@@ -205,7 +184,6 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     hazard: "H34, H75",
     what: "a leader treats a failed snapshot transfer as successful",
     patches: [{
-      file: REPLICATION,
       find: `if (!ok) progress.pendingSnapshotIndex = 0;`,
       replace: ``,
     }],
@@ -215,7 +193,6 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     hazard: "H25, H29",
     what: "the log forgets the term of the last compacted entry",
     patches: [{
-      file: TERM_RUNS,
       find: `this.prev = { term, index: through };`,
       replace: `this.prev = { term: 0, index: through };`,
     }],
@@ -230,7 +207,6 @@ const READ_MUTANTS: readonly Mutant[] = [
     what:
       "a new leader serves reads before it has committed an entry of its term",
     patches: [{
-      file: READS,
       find: `if (!raft.committedInTerm) {`,
       replace: `if (raft.id === 0) {`,
     }],
@@ -240,7 +216,6 @@ const READ_MUTANTS: readonly Mutant[] = [
     hazard: "H94",
     what: "a leader serves reads without confirming its leadership",
     patches: [{
-      file: READS,
       find: `  readOnly.add(request, log.commitIndex);`,
       replace: `  respondToRead(raft, request, log.commitIndex);`,
     }],
@@ -251,7 +226,6 @@ const READ_MUTANTS: readonly Mutant[] = [
     what: "a member that lost its log confirms reads",
     tests: ["tests/unit/core/membership/disk_test.ts"],
     patches: [{
-      file: READS,
       find:
         `tracker.progress.get(id)?.lostLog === true ? 0 : readOnly.ackedBy(id)`,
       replace: `readOnly.ackedBy(id)`,
@@ -263,7 +237,6 @@ const READ_MUTANTS: readonly Mutant[] = [
     what: "responds to an earlier heartbeat round confirm a new read",
     tests: ["tests/unit/core/read_test.ts"],
     patches: [{
-      file: READ_STATE,
       find:
         `this.#pending.push({ from, context, round: this.#round + 1, index });`,
       replace: `const round = this.#pending.at(-1)?.round ?? this.#round + 1;
@@ -276,7 +249,6 @@ const READ_MUTANTS: readonly Mutant[] = [
     what: "a response to an old heartbeat confirms the newest round of reads",
     tests: ["tests/unit/core/read_test.ts"],
     patches: [{
-      file: STEP,
       find:
         `if (message.round > 0) confirmReads(raft, message.from, message.round);`,
       replace:
@@ -289,7 +261,6 @@ const READ_MUTANTS: readonly Mutant[] = [
     what: "a leader counts learners when it confirms a read",
     tests: ["tests/unit/core/read_test.ts"],
     patches: [{
-      file: READS,
       find: `const confirmed = tracker.quorumIndex(ackedBy);`,
       replace: `const confirmed = tracker.members.map(readOnly.ackedBy)
     .sort((a, b) => b - a)[tracker.conf.voters.length >> 1] ?? 0;`,
@@ -301,7 +272,6 @@ const READ_MUTANTS: readonly Mutant[] = [
     what: "the new half of a joint configuration confirms a read alone",
     tests: ["tests/unit/core/read_test.ts"],
     patches: [{
-      file: READS,
       find: `const confirmed = tracker.quorumIndex(ackedBy);`,
       replace: `const { voters } = tracker.conf;
   const confirmed = voters.map(readOnly.ackedBy)
@@ -314,7 +284,6 @@ const READ_MUTANTS: readonly Mutant[] = [
     what: "a leader reads without the old half if it is alone in the new half",
     tests: ["tests/unit/core/read_test.ts"],
     patches: [{
-      file: READS,
       find: `[...voters, ...votersOutgoing].every((id) => id === raft.id);`,
       replace: `voters.every((id) => id === raft.id);`,
     }],
@@ -324,7 +293,6 @@ const READ_MUTANTS: readonly Mutant[] = [
     hazard: "H93",
     what: "a read waits for the leader's applied index, not its commit index",
     patches: [{
-      file: READS,
       find: `  readOnly.add(request, log.commitIndex);`,
       replace: `  readOnly.add(request, log.appliedIndex);`,
     }],
@@ -334,7 +302,6 @@ const READ_MUTANTS: readonly Mutant[] = [
     hazard: "H98",
     what: "reads that wait for the first commit of a term are never responded",
     patches: [{
-      file: REPLICATION,
       find: `releaseHeldReads(raft);`,
       replace: ``,
     }],
@@ -368,7 +335,6 @@ const TRANSFER_MUTANTS: readonly Mutant[] = [
     hazard: "§3.10, H112",
     what: "the target of a transfer campaigns before it has the whole log",
     patches: [{
-      file: TRANSFER,
       find:
         `if (progress.matchIndex === raft.log.lastIndex) sendTimeoutNow(raft, target);
   else maybeSendAppend(raft, target, "always");`,
@@ -381,7 +347,6 @@ const TRANSFER_MUTANTS: readonly Mutant[] = [
     hazard: "H12, H113",
     what: "a leader transfers its leadership to a learner",
     patches: [{
-      file: TRANSFER,
       find:
         `return progress !== undefined && !progress.learner && !progress.lostLog &&`,
       replace: `return progress !== undefined && !progress.lostLog &&`,
@@ -392,7 +357,6 @@ const TRANSFER_MUTANTS: readonly Mutant[] = [
     hazard: "H114",
     what: "the target of a transfer asks for pre-votes before it campaigns",
     patches: [{
-      file: TRANSFER,
       find: `if (maybeCampaign(raft, "transfer")) return;`,
       replace: `if (maybeCampaign(raft, "preVote")) return;`,
     }],
@@ -414,12 +378,10 @@ const TRANSFER_MUTANTS: readonly Mutant[] = [
     hazard: "H115",
     what: "a member campaigns after a transfer request of an earlier term",
     patches: [{
-      file: STEP,
       find: `if (message.term < raft.term) {`,
       replace:
         `if (message.term < raft.term && message.type !== "timeoutNow") {`,
     }, {
-      file: STEP,
       find: `if (raft.leader === null || raft.leader === message.from) {`,
       replace: `if (raft.term > 0) {`,
     }],

@@ -5,7 +5,6 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const RUNNER = "src/rsm/machine_runner.ts";
 const TABLE = "src/rsm/sessions.ts";
 
 /** Bugs in the session table and its limits. */
@@ -25,7 +24,6 @@ const TABLE_MUTANTS: readonly Mutant[] = [
     hazard: "H105",
     what: "a retry gets the result of the client's newest command, not its own",
     patches: [{
-      file: TABLE,
       find: `firstIndex: first.index }`,
       replace: `firstIndex: active?.lastIndex ?? 0 }`,
     }],
@@ -35,7 +33,6 @@ const TABLE_MUTANTS: readonly Mutant[] = [
     hazard: "H103",
     what: "the limit of stored clients depends on a member's own snapshots",
     patches: [{
-      file: TABLE,
       find: `    this.#owner = Symbol();`,
       replace: `    this.#owner = Symbol();
     this.#commandCount += 1;`,
@@ -46,7 +43,6 @@ const TABLE_MUTANTS: readonly Mutant[] = [
     hazard: "H106",
     what: "the client that was added first retires, even if it is active",
     patches: [{
-      file: TABLE,
       find: `this.#active.push(key, active);`,
       replace: ``,
     }],
@@ -57,7 +53,6 @@ const TABLE_MUTANTS: readonly Mutant[] = [
     what:
       "a retired client counts as new, so its old commands are applied again",
     patches: [{
-      file: TABLE,
       find: `return this.#retiredQueue(key).get(key) ??`,
       replace: `return`,
     }],
@@ -67,7 +62,6 @@ const TABLE_MUTANTS: readonly Mutant[] = [
     hazard: "H106, H102",
     what: "a command is applied again after its result was deleted",
     patches: [{
-      file: TABLE,
       find: `record.lowWaterMark = lowest.sequence;`,
       replace: ``,
     }],
@@ -77,7 +71,6 @@ const TABLE_MUTANTS: readonly Mutant[] = [
     hazard: "H102",
     what: "the last commands of a client are applied again after it retires",
     patches: [{
-      file: TABLE,
       find: `commands.at(-1)?.sequence ?? record.lowWaterMark;`,
       replace: `record.lowWaterMark;`,
     }],
@@ -97,7 +90,6 @@ const TABLE_MUTANTS: readonly Mutant[] = [
     hazard: "H68",
     what: "later commands change a table that a snapshot is still writing",
     patches: [{
-      file: TABLE,
       find: `    this.#owner = Symbol();`,
       replace: ``,
     }],
@@ -111,7 +103,6 @@ const FORGETTING_MUTANTS: readonly Mutant[] = [
     hazard: "H102, H103",
     what: "old plain commands of a forgotten client are applied again",
     patches: [{
-      file: TABLE,
       find: `isAnchored(key) ? -1 : this.#forgotten.sequence;`,
       replace: `-1;`,
     }],
@@ -121,7 +112,6 @@ const FORGETTING_MUTANTS: readonly Mutant[] = [
     hazard: "H102, H103",
     what: "the highest forgotten sequence can decrease",
     patches: [{
-      file: TABLE,
       find: `Math.max(this.#forgotten.sequence, lowWaterMark);`,
       replace: `lowWaterMark;`,
     }],
@@ -131,7 +121,6 @@ const FORGETTING_MUTANTS: readonly Mutant[] = [
     hazard: "H102, H103",
     what: "the highest forgotten index can decrease",
     patches: [{
-      file: TABLE,
       find: `Math.max(this.#forgotten.index, lastIndex);`,
       replace: `lastIndex;`,
     }],
@@ -141,7 +130,6 @@ const FORGETTING_MUTANTS: readonly Mutant[] = [
     hazard: "H102, H103",
     what: "old anchored commands of a forgotten client are applied again",
     patches: [{
-      file: TABLE,
       find: `afterIndex < this.#forgotten.index ||`,
       replace: ``,
     }],
@@ -163,7 +151,6 @@ const FORGETTING_MUTANTS: readonly Mutant[] = [
     hazard: "H102",
     what: "a command is applied before the index that it claims to follow",
     patches: [{
-      file: TABLE,
       find: ` || afterIndex >= index`,
       replace: ``,
     }],
@@ -177,7 +164,6 @@ const RESTORE_MUTANTS: readonly Mutant[] = [
     hazard: "H70",
     what: "a snapshot does not contain the active clients",
     patches: [{
-      file: TABLE,
       find: `fork.#active = new FifoMap(this.#active);`,
       replace: ``,
     }],
@@ -187,7 +173,6 @@ const RESTORE_MUTANTS: readonly Mutant[] = [
     hazard: "H70, H103",
     what: "a snapshot does not contain the retired clients",
     patches: [{
-      file: TABLE,
       find: `fork.#retiredPlain = new FifoMap(this.#retiredPlain);`,
       replace: ``,
     }],
@@ -197,7 +182,6 @@ const RESTORE_MUTANTS: readonly Mutant[] = [
     hazard: "H70, H103",
     what: "a snapshot does not contain the retired anchored clients",
     patches: [{
-      file: TABLE,
       find: `fork.#retiredAnchored = new FifoMap(this.#retiredAnchored);`,
       replace: ``,
     }],
@@ -207,7 +191,6 @@ const RESTORE_MUTANTS: readonly Mutant[] = [
     hazard: "H70, H103",
     what: "a snapshot does not contain the marks of the forgotten clients",
     patches: [{
-      file: TABLE,
       find: `new Sessions(this.#limits, this.#forgotten);`,
       replace: `new Sessions(this.#limits);`,
     }],
@@ -218,7 +201,6 @@ const RESTORE_MUTANTS: readonly Mutant[] = [
     what:
       "an installed snapshot replaces the machine's state, not the sessions",
     patches: [{
-      file: RUNNER,
       find: `this.#sessions = restored.sessions;`,
       replace:
         `if (this.#appliedIndex === 0) this.#sessions = restored.sessions;`,
@@ -229,7 +211,6 @@ const RESTORE_MUTANTS: readonly Mutant[] = [
     hazard: "H57, H70",
     what: "a log replay for a machine with its own disk skips the sessions",
     patches: [{
-      file: RUNNER,
       find: `const step = session === undefined
         ? APPLY_STEP`,
       replace: `const step = session === undefined || isOnDisk
@@ -241,7 +222,6 @@ const RESTORE_MUTANTS: readonly Mutant[] = [
     hazard: "H57",
     what: "a machine with its own disk gets old entries again after a restart",
     patches: [{
-      file: RUNNER,
       find:
         `const isOnDisk = entry.index <= (this.#machine.appliedIndex ?? 0);`,
       replace: `const isOnDisk = entry.index <= 0;`,

@@ -13,7 +13,6 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     what: "the prompt sends the statements of a transaction one by one",
     tests: ["tests/integration/sqlite/operator_test.ts"],
     patches: [{
-      file: "src/cli/sql_command.ts",
       find: `isOpen ? "queued" : state`,
       replace: `state`,
     }],
@@ -25,7 +24,6 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/sqlite/connection/traps_test.ts"],
     scenario: "sqlite",
     patches: [{
-      file: "src/sqlite/machine.ts",
       find: `if (base !== version) return false;`,
       replace: ``,
     }],
@@ -37,7 +35,6 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     // No simulated writer does this: it awaits each part, and its session drops duplicates.
     tests: ["tests/integration/sqlite/machine_test.ts"],
     patches: [{
-      file: "src/sqlite/machine.ts",
       find: ` && position === this.#staged?.parts.length`,
       replace: ``,
     }],
@@ -48,7 +45,6 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     what: "PRAGMA foreign_keys = ON switches cascades off",
     tests: ["tests/integration/sqlite/differential_test.ts"],
     patches: [{
-      file: "src/sqlite/foreign_keys.ts",
       find: `this.areExpected = TRUE.test(value);`,
       replace: `this.areExpected = false;`,
     }],
@@ -59,7 +55,6 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     what: "an imported orphan row fails an unrelated call",
     tests: ["tests/integration/sqlite/differential_test.ts"],
     patches: [{
-      file: "src/sqlite/foreign_keys.ts",
       find: `before?.get(key) ?? 0`,
       replace: `0`,
     }],
@@ -70,7 +65,6 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     what: "a failed migration undoes the earlier calls of its round",
     tests: ["tests/integration/sqlite/connection/existing_test.ts"],
     patches: [{
-      file: "src/sqlite/writer.ts",
       find: `if (call.options.needsOwnRound && this.#outcomes.size > 0) break;`,
       replace: ``,
     }],
@@ -81,7 +75,6 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     what: "the commits of a failed migration stay in the scratch copy",
     tests: ["tests/integration/sqlite/connection/existing_test.ts"],
     patches: [{
-      file: "src/sqlite/scratch.ts",
       find: `if (this.#isolated === "failed") return;`,
       replace: ``,
     }],
@@ -93,7 +86,6 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/sqlite/machine_test.ts"],
     scenario: "sqlite",
     patches: [{
-      file: "src/sqlite/machine.ts",
       find: `round === stagedRound && `,
       replace: ``,
     }],
@@ -105,7 +97,6 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/sqlite/machine_test.ts"],
     scenario: "sqlite",
     patches: [{
-      file: "src/sqlite/machine.ts",
       find: `for (const read of parts) yield writer.frame(["staged", read()]);`,
       replace: ``,
     }],
@@ -117,7 +108,6 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/sqlite/machine_test.ts"],
     scenario: "sqlite",
     patches: [{
-      file: "src/sqlite/machine.ts",
       find: `this.scratch.invalidateFrom(0);`,
       replace: ``,
     }],
@@ -128,7 +118,6 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     what: "the blocks that a refused round has cut off are not repaired",
     tests: ["tests/integration/sqlite/machine_test.ts"],
     patches: [{
-      file: "src/sqlite/scratch.ts",
       find: `this.invalidateFrom(blockCount);`,
       replace: ``,
     }],
@@ -140,7 +129,6 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/sqlite/differential_test.ts"],
     scenario: "sqlite",
     patches: [{
-      file: "src/sqlite/scratch.ts",
       find: `for (const block of touched) this.invalidate(block);`,
       replace: ``,
     }],
@@ -152,7 +140,6 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/sqlite/machine_test.ts"],
     scenario: "sqlite",
     patches: [{
-      file: "src/sqlite/files.ts",
       find: `this.#savers.add(save);`,
       replace: ``,
     }],
@@ -164,7 +151,6 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/sqlite/late_parts_test.ts"],
     scenario: "sqlite",
     patches: [{
-      file: "src/sqlite/writer.ts",
       find: `(summary.receipts.get(member)?.version ?? 0) > after`,
       replace: `false`,
     }],
@@ -176,7 +162,6 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/sqlite/late_parts_test.ts"],
     scenario: "sqlite",
     patches: [{
-      file: "src/sqlite/writer.ts",
       find: `    this.#takeReceipt();`,
       replace: ``,
     }],
@@ -188,7 +173,6 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/sqlite/late_parts_test.ts"],
     scenario: "sqlite",
     patches: [{
-      file: "src/sqlite/writer.ts",
       find: `this.#forwarded?.calls.includes(call)`,
       replace: `false`,
     }],
@@ -200,7 +184,6 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/sqlite/late_parts_test.ts"],
     scenario: "sqlite",
     patches: [{
-      file: "src/sqlite/writer.ts",
       find: `isInDoubt = this.#outcomes.has(call)`,
       replace: `isInDoubt = false`,
     }],

@@ -5,7 +5,6 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const TREE = "src/machines/tree/record_tree.ts";
 const DEFINE = "src/machines/define";
 const TREE_TESTS = ["tests/unit/machines/tree/fork_test.ts"];
 const MODEL_TESTS = ["tests/integration/machines/define/model_test.ts"];
@@ -41,7 +40,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a timer from a clock that was ahead waits for that time",
     tests: TIMER_TESTS,
     patches: [{
-      file: "src/machines/define/leader/timer_planner.ts",
       find: `if (isRewindDue(store, now))`,
       replace: `if (false)`,
     }],
@@ -52,7 +50,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a clock that was briefly behind makes all timers fire early",
     tests: TIMER_TESTS,
     patches: [{
-      file: `${DEFINE}/timers/rewind.ts`,
       find: `now < parseDeadline(id) &&`,
       replace: `false &&`,
     }],
@@ -63,7 +60,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a stored array loses its extra properties",
     tests: ["tests/integration/machines/define/values/round_trip_test.ts"],
     patches: [{
-      file: "src/codec/value_loss.ts",
       find: `.length > itemCount`,
       replace: `.length < 0`,
     }],
@@ -74,7 +70,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a stored object gains a prototype",
     tests: ["tests/integration/machines/define/values/round_trip_test.ts"],
     patches: [{
-      file: "src/codec/cbor_writer.ts",
       find: `if (prototype === null) this`,
       replace: `if (false) this`,
     }],
@@ -85,7 +80,6 @@ export const TABLES: readonly Mutant[] = [
     what: "an empty prefix deletes every row",
     tests: ["tests/unit/machines/define/handlers_test.ts"],
     patches: [{
-      file: "src/machines/define/store/keys.ts",
       find: `prefix === "" || `,
       replace: ``,
     }],
@@ -96,7 +90,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a tree keeps changing the nodes that it shares with a fork",
     tests: TREE_TESTS,
     patches: [{
-      file: TREE,
       find: `this.#generation = after(this.#generation);
     fork.#generation`,
       replace: `fork.#generation`,
@@ -108,7 +101,6 @@ export const TABLES: readonly Mutant[] = [
     what: "two copies of a page append their records at the same position",
     tests: TREE_TESTS,
     patches: [{
-      file: TREE,
       find: `isSameTree ? this.#end : this.#length`,
       replace: `this.#end`,
     }],
@@ -119,7 +111,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a rebased fork is missing the first effect that is not applied yet",
     tests: MODEL_TESTS,
     patches: [{
-      file: `${DEFINE}/leader/fork_state.ts`,
       find: `index > lastIndex);`,
       replace: `index > lastIndex + 1);`,
     }],
@@ -130,7 +121,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a row that a handler has changed survives its range delete",
     tests: MODEL_TESTS,
     patches: [{
-      file: `${DEFINE}/state/transaction.ts`,
       find: `if (key >= from && key < to)`,
       replace: `if (key > from && key < to)`,
     }],
@@ -141,7 +131,6 @@ export const TABLES: readonly Mutant[] = [
     what: "the checksum still contains the rows of a deleted range",
     tests: MODEL_TESTS,
     patches: [{
-      file: `${DEFINE}/store/store.ts`,
       find: `tree.hashRange(from, to)`,
       replace: `0`,
     }],
@@ -152,7 +141,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a leader fires a timer that only an earlier leader found due",
     tests: TIMER_TESTS,
     patches: [{
-      file: `${DEFINE}/timers/timer_table.ts`,
       find: `dueAt <= dueBy`,
       replace: `!Number.isNaN(dueAt)`,
     }],
@@ -163,7 +151,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a timer that crashes its leader runs on every successor",
     tests: HARM_TESTS,
     patches: [{
-      file: `${DEFINE}/leader/timer_planner.ts`,
       find: `this.#electedAt = now;`,
       replace: `this.#electedAt = -now;`,
     }],
@@ -174,7 +161,6 @@ export const TABLES: readonly Mutant[] = [
     what: "the neighbours of a crashing timer are quarantined with it",
     tests: HARM_TESTS,
     patches: [{
-      file: `${DEFINE}/leader/timer_planner.ts`,
       find: `count > (name === FIRE ? 1 : 0)`,
       replace: `false`,
     }],
@@ -185,7 +171,6 @@ export const TABLES: readonly Mutant[] = [
     what: "each timer of a broken command costs several failovers",
     tests: HARM_TESTS,
     patches: [{
-      file: `${DEFINE}/timers/timers.ts`,
       find: `BREAKER_THRESHOLD = 3`,
       replace: `BREAKER_THRESHOLD = Infinity`,
     }],
@@ -196,7 +181,6 @@ export const TABLES: readonly Mutant[] = [
     what: "timers that exceed a limit delay the healthy ones of their command",
     tests: HARM_TESTS,
     patches: [{
-      file: `${DEFINE}/timers/timers.ts`,
       find: `this.#quarantine(failed, afterOverLimit)`,
       replace: `this.#recordCrash(failed, afterOverLimit, NaN)`,
     }],
@@ -207,7 +191,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a handler hides `tooSlow` behind an error of its own",
     tests: HARM_TESTS,
     patches: [{
-      file: `${DEFINE}/state/state_view.ts`,
       find: `budget?.throwIfExceeded();`,
       replace: ``,
     }],
@@ -218,7 +201,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a call that runs again sees what its first attempt did to the input",
     tests: ["tests/integration/machines/define/store/indexes_test.ts"],
     patches: [{
-      file: `${DEFINE}/leader/command_runner.ts`,
       find: `retryOnMissedEdit(runNext, reload)`,
       replace: `retryOnMissedEdit(runNext)`,
     }],
@@ -229,7 +211,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a pause of the process fails a small handler",
     tests: HARM_TESTS,
     patches: [{
-      file: `${DEFINE}/state/work_budget.ts`,
       find: `this.#elapsedMs - this.#longestGapMs`,
       replace: `this.#elapsedMs`,
     }],
@@ -240,7 +221,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a command that deposes leaders is resent until its deadline",
     tests: HARM_TESTS,
     patches: [{
-      file: `src/host/writes/proposal.ts`,
       find: `MAX_LEADERS = 2`,
       replace: `MAX_LEADERS = Infinity`,
     }],
@@ -251,7 +231,6 @@ export const TABLES: readonly Mutant[] = [
     what: "an old leader drops a property that a newer release has sent",
     tests: PROPERTY_TESTS,
     patches: [{
-      file: `${DEFINE}/leader/command_runner.ts`,
       find: `this.#refuseNewProperty(call);`,
       replace: ``,
     }],
@@ -262,7 +241,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a timer runs without its new property after a rollback",
     tests: PROPERTY_TESTS,
     patches: [{
-      file: `${DEFINE}/timers/timers.ts`,
       find: `{ ...origin, input, name }`,
       replace: `{ input, name }`,
     }],
@@ -274,7 +252,6 @@ export const TABLES: readonly Mutant[] = [
       "two runs on the same day pass for proof that a migration is deterministic",
     tests: DETERMINISM_TESTS,
     patches: [{
-      file: `${DEFINE}/releases/determinism.ts`,
       find: `EXTREMES.every(agrees)`,
       replace: `true`,
     }],
@@ -285,7 +262,6 @@ export const TABLES: readonly Mutant[] = [
     what: "the release check runs a field migration only once",
     tests: DETERMINISM_TESTS,
     patches: [{
-      file: `${DEFINE}/releases/migrations.ts`,
       find: `if (pending.length === 0) return trial;`,
       replace: `if (pending.length >= 0) return trial;`,
     }],
@@ -296,11 +272,9 @@ export const TABLES: readonly Mutant[] = [
     what: "the writes of a timer's command are stored although it has thrown",
     tests: TIMER_TESTS,
     patches: [{
-      file: `${DEFINE}/leader/fork.ts`,
       find: `const call = { name, input`,
       replace: `Object(this).failed = transaction;\nconst call = { name, input`,
     }, {
-      file: `${DEFINE}/leader/fork.ts`,
       find: `edit.transaction.writes();`,
       replace:
         `[...timer ? Object(this).failed.writes() : [], ...edit.transaction.writes()];`,
@@ -313,7 +287,6 @@ export const TABLES: readonly Mutant[] = [
       "the rewrite for a new version skips the rows of the previous rewrite",
     tests: MIGRATION_TESTS,
     patches: [{
-      file: `${DEFINE}/releases/migrations.ts`,
       find: `oldest : version]);
   meta.delete(CURSOR_KEY);`,
       replace: `oldest : version]);`,
@@ -325,7 +298,6 @@ export const TABLES: readonly Mutant[] = [
     what: "rows that the old leader writes after the scan are not checked",
     tests: CHECK_TESTS,
     patches: [{
-      file: `${DEFINE}/releases/release_check.ts`,
       find: `this.#written.push({ table, key: write.key });`,
       replace: ``,
     }],
@@ -336,7 +308,6 @@ export const TABLES: readonly Mutant[] = [
     what: "repairing one bad row hides the others",
     tests: CHECK_TESTS,
     patches: [{
-      file: `${DEFINE}/releases/findings.ts`,
       find: `{ ...write, type: "delete" }`,
       replace: `{ type: "deleteRange", table, from: "", to: "u" }`,
     }],
@@ -347,7 +318,6 @@ export const TABLES: readonly Mutant[] = [
     what: "the second attempt at a release skips the check",
     tests: CHECK_TESTS,
     patches: [{
-      file: `${DEFINE}/releases/release_record.ts`,
       find: `own === previous ? "" : current`,
       replace: `current`,
     }],
@@ -358,7 +328,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a leader raises the version before its check has ended",
     tests: CHECK_TESTS,
     patches: [{
-      file: "src/host/context/upgrades.ts",
       find: `if (checkedPercent !== undefined) return true;`,
       replace: `void checkedPercent;`,
     }],
@@ -369,7 +338,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a refused release runs commands if no other can lead",
     tests: CHECK_TESTS,
     patches: [{
-      file: "src/rsm/versions.ts",
       find: `if (versions?.problem === undefined) return undefined;`,
       replace: `if (versions?.problem !== "") return undefined;`,
     }],
@@ -380,7 +348,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a migration also converts the rows that its own version has written",
     tests: MIGRATION_TESTS,
     patches: [{
-      file: `${DEFINE}/state/transaction.ts`,
       find: `version > record.revision`,
       replace: `version >= record.revision`,
     }],
@@ -402,7 +369,6 @@ export const TABLES: readonly Mutant[] = [
     what: "anyone can decrypt a cursor",
     tests: CURSOR_TESTS,
     patches: [{
-      file: `${DEFINE}/state/cursor_key.ts`,
       find: `crypto.getRandomValues(new Uint8Array(SEAL_KEY_BYTES))`,
       replace: `new Uint8Array(SEAL_KEY_BYTES)`,
     }],
@@ -413,7 +379,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a new index accepts a plain cursor, which probes its values",
     tests: CURSOR_TESTS,
     patches: [{
-      file: `${DEFINE}/state/table_index.ts`,
       find: `plain.includes(index.id)`,
       replace: `plain.length >= 0`,
     }],
@@ -424,7 +389,6 @@ export const TABLES: readonly Mutant[] = [
     what: "each leader invalidates all cursors",
     tests: CURSOR_TESTS,
     patches: [{
-      file: `${DEFINE}/leader/fork_state.ts`,
       find: `hasIndexes && repaired.get(META, CURSOR_KEY) === undefined`,
       replace: `hasIndexes`,
     }],
@@ -435,7 +399,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a bound of the wrong type deletes all rows",
     tests: BOUND_TESTS,
     patches: [{
-      file: `${DEFINE}/state/selection.ts`,
       find: `hasRows ? "deletion" : "bound"`,
       replace: `hasRows ? "bound" : "bound"`,
     }],
@@ -446,7 +409,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a lookup misses an assignment to a row that is held for long",
     tests: EDIT_TESTS,
     patches: [{
-      file: `${DEFINE}/state/edit_detector.ts`,
       find: `this.#traps.delete(held) && this.add(held)`,
       replace: `this.#traps.delete(held)`,
     }],
@@ -457,7 +419,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a lookup misses a property that is deleted and restored",
     tests: EDIT_TESTS,
     patches: [{
-      file: `${DEFINE}/state/edit_detector.ts`,
       find: `else isIntact = false;`,
       replace: ``,
     }],
@@ -468,7 +429,6 @@ export const TABLES: readonly Mutant[] = [
     what: "an index accepts the cursor of another one with the same `on`",
     tests: CURSOR_TESTS,
     patches: [{
-      file: `${DEFINE}/state/table_index.ts`,
       find: `origin, id, on,`,
       replace: `origin, typeof id, on,`,
     }],
@@ -479,7 +439,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a cursor survives a release that changes `on`",
     tests: CURSOR_TESTS,
     patches: [{
-      file: `${DEFINE}/state/table_index.ts`,
       find: `id, on, reverse,`,
       replace: `id, on.length, reverse,`,
     }],
@@ -490,7 +449,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a cursor continues in the other direction",
     tests: CURSOR_TESTS,
     patches: [{
-      file: `${DEFINE}/state/table_index.ts`,
       find: `on, reverse, prefix`,
       replace: `on, typeof reverse, prefix`,
     }],
@@ -501,7 +459,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a cursor continues under a wider prefix",
     tests: CURSOR_TESTS,
     patches: [{
-      file: `${DEFINE}/state/table_index.ts`,
       find: `reverse, prefix];`,
       replace: `reverse, typeof prefix];`,
     }],
@@ -523,7 +480,6 @@ export const TABLES: readonly Mutant[] = [
     what: "the second page of tuple keys needs a prefix",
     tests: CURSOR_TESTS,
     patches: [{
-      file: `${DEFINE}/state/selection.ts`,
       find: `resume ? { from, prefix, to } : range`,
       replace: `{ ...range, from, prefix, to }`,
     }],
@@ -534,7 +490,6 @@ export const TABLES: readonly Mutant[] = [
     what: "a restore invalidates the cursors that the state holds",
     tests: CURSOR_TESTS,
     patches: [{
-      file: `${DEFINE}/leader/fork_state.ts`,
       find: `repaired.versions.stored === 0 && `,
       replace: ``,
     }],

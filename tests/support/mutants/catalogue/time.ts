@@ -5,14 +5,6 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const ELECTION = "src/core/election.ts";
-const QUIESCE = "src/core/quiesce.ts";
-const RAFT = "src/core/raft.ts";
-const RAW_NODE = "src/core/raw_node.ts";
-const READS = "src/core/reads.ts";
-const STEP = "src/core/step.ts";
-const TRANSFER = "src/core/transfer.ts";
-
 /** Leases (thesis §6.4.1). */
 const LEASES: readonly Mutant[] = [
   {
@@ -21,7 +13,6 @@ const LEASES: readonly Mutant[] = [
     what: "a lease starts when a heartbeat is responded, not when it is sent",
     tests: ["tests/unit/core/lease_test.ts"],
     patches: [{
-      file: READS,
       find: `const sentAt = Math.min(message.sentAt, raft.now);`,
       replace: `const sentAt = raft.now;`,
     }],
@@ -32,7 +23,6 @@ const LEASES: readonly Mutant[] = [
     what: "a leader returns a timestamp before it has confirmed its leadership",
     tests: ["tests/unit/core/lease_test.ts"],
     patches: [{
-      file: READS,
       find: `progress.timestamps.reach(certainAt);`,
       replace: `progress.timestamps.reach(Infinity);`,
     }],
@@ -43,7 +33,6 @@ const LEASES: readonly Mutant[] = [
     what: "a leader keeps its lease during a leadership transfer",
     tests: ["tests/unit/core/lease_test.ts"],
     patches: [{
-      file: READS,
       find:
         `if (raft.lease.isForfeited || raft.transferTarget !== null) return -Infinity;`,
       replace: ``,
@@ -55,7 +44,6 @@ const LEASES: readonly Mutant[] = [
     what: "a leader uses its lease again after a failed leadership transfer",
     tests: ["tests/unit/core/lease_test.ts"],
     patches: [{
-      file: READS,
       find:
         `if (raft.lease.isForfeited || raft.transferTarget !== null) return -Infinity;`,
       replace: `if (raft.transferTarget !== null) return -Infinity;`,
@@ -68,7 +56,6 @@ const LEASES: readonly Mutant[] = [
       "a new leader has a lease before it has committed an entry of its term",
     tests: ["tests/unit/core/lease_test.ts"],
     patches: [{
-      file: READS,
       find: `if (!raft.committedInTerm) return -Infinity;`,
       replace: ``,
     }],
@@ -79,7 +66,6 @@ const LEASES: readonly Mutant[] = [
     what: "a restarted member forgets its lease grant",
     tests: ["tests/unit/core/lease_test.ts"],
     patches: [{
-      file: RAFT,
       find: `mayHaveGranted ? this.config.electionTicks : 0,`,
       replace: `mayHaveGranted ? 0 : 0,`,
     }],
@@ -90,7 +76,6 @@ const LEASES: readonly Mutant[] = [
     what: "a restart that disables leases ends a lease grant",
     tests: ["tests/unit/host/reads/changed_timing_test.ts"],
     patches: [{
-      file: RAFT,
       find: `restored.grantedTicks ?? 0,`,
       replace: `0,`,
     }],
@@ -101,7 +86,6 @@ const LEASES: readonly Mutant[] = [
     what: "a short lease grant replaces a longer one from before the restart",
     tests: ["tests/unit/host/reads/changed_timing_test.ts"],
     patches: [{
-      file: READS,
       find: `raft.lease.ignoreCandidateTicks < electionTicks`,
       replace: `electionTicks > 0`,
     }],
@@ -112,7 +96,6 @@ const LEASES: readonly Mutant[] = [
     what: "a shorter lease duration is stored before the earlier lease ends",
     tests: ["tests/unit/host/reads/changed_timing_test.ts"],
     patches: [{
-      file: "src/host/startup/tombstones.ts",
       find: `if (storedMs > leaseMs) {`,
       replace: `if (storedMs > leaseMs) { await save();`,
     }],
@@ -122,7 +105,6 @@ const LEASES: readonly Mutant[] = [
     hazard: "H95",
     what: "a member breaks its lease grant",
     patches: [{
-      file: STEP,
       find:
         `(isBoundByLease(raft, message) || isNew && isSticky(raft, message))`,
       replace: `isNew && raft.id === 0 && isBoundByLease(raft, message)`,
@@ -134,12 +116,10 @@ const LEASES: readonly Mutant[] = [
     what: "a member keeps its lease grant for half the time",
     patches: [
       {
-        file: READS,
         find: `raft.lease.ignoreCandidateTicks = electionTicks;`,
         replace: `raft.lease.ignoreCandidateTicks = electionTicks >> 1;`,
       },
       {
-        file: STEP,
         find: `return raft.electionElapsed < electionTicks;`,
         replace: `return raft.electionElapsed < electionTicks >> 1;`,
       },
@@ -151,7 +131,6 @@ const LEASES: readonly Mutant[] = [
     what: "a member campaigns before its lease grant has ended",
     tests: ["tests/unit/core/lease_test.ts"],
     patches: [{
-      file: ELECTION,
       find:
         `if (kind !== "transfer" && raft.lease.ignoreCandidateTicks > 0) return false;`,
       replace: ``,
@@ -163,7 +142,6 @@ const LEASES: readonly Mutant[] = [
     what: "a leader counts the grants of learners for its lease",
     tests: ["tests/unit/core/lease_test.ts"],
     patches: [{
-      file: READS,
       find: `return jointIndex(conf.voters, conf.votersOutgoing, reachedBy);`,
       replace: `return jointIndex(
     [...conf.voters, ...conf.learners],
@@ -178,7 +156,6 @@ const LEASES: readonly Mutant[] = [
     what: "the grant of a single voter gives the leader a lease",
     tests: ["tests/unit/core/lease_test.ts"],
     patches: [{
-      file: READS,
       find: `return jointIndex(conf.voters, conf.votersOutgoing, reachedBy);`,
       replace: `return Math.max(
     ...conf.voters.filter((id) => id !== raft.id).map(reachedBy),
@@ -192,7 +169,6 @@ const LEASES: readonly Mutant[] = [
       "the new half of a joint configuration gives the leader a lease alone",
     tests: ["tests/unit/core/lease_test.ts"],
     patches: [{
-      file: READS,
       find: `return jointIndex(conf.voters, conf.votersOutgoing, reachedBy);`,
       replace: `return jointIndex(conf.voters, [], reachedBy);`,
     }],
@@ -204,12 +180,10 @@ const LEASES: readonly Mutant[] = [
     tests: ["tests/unit/core/lease_test.ts"],
     patches: [
       {
-        file: READS,
         find: `raft.lease.lowWaterMarkMs = raft.now;`,
         replace: ``,
       },
       {
-        file: READS,
         find: `for (const progress of raft.tracker.progress.values()) {
     progress.grantedUntilMs = -Infinity;
   }`,
@@ -227,7 +201,6 @@ const QUIESCING: readonly Mutant[] = [
     what: "messages do not wake a quiesced member",
     tests: ["tests/unit/core/quiesce_test.ts"],
     patches: [{
-      file: STEP,
       find: `if (raft.quiescence.isQuiesced) wakeForMessage(raft, message);`,
       replace: ``,
     }],
@@ -238,7 +211,6 @@ const QUIESCING: readonly Mutant[] = [
     what: "a proposal does not wake a quiesced leader",
     tests: ["tests/unit/core/quiesce_test.ts"],
     patches: [{
-      file: RAW_NODE,
       find: `wakeForCall(this.#raft);
     return submit(this.#raft, { requestId, commands, change: null });`,
       replace:
@@ -251,7 +223,6 @@ const QUIESCING: readonly Mutant[] = [
     what: "a follower quiesces although it has more entries than the leader",
     tests: ["tests/unit/core/quiesce_test.ts"],
     patches: [{
-      file: QUIESCE,
       find: `log.lastIndex === message.commitIndex;`,
       replace: `log.lastIndex >= message.commitIndex;`,
     }],
@@ -263,23 +234,19 @@ const QUIESCING: readonly Mutant[] = [
     tests: ["tests/unit/core/quiesce_test.ts"],
     patches: [
       {
-        file: QUIESCE,
         find: `quiescence.end();
     ping(raft, message.from);`,
         replace: ``,
       },
       {
-        file: QUIESCE,
         find: `if (progress.matchIndex < log.lastIndex) return false;`,
         replace: ``,
       },
       {
-        file: QUIESCE,
         find: `if (progress.state !== "replicate") return false;`,
         replace: `if (progress.nextIndex < 0) return false;`,
       },
       {
-        file: STEP,
         find: `case "quiesce":
       hearLeader(raft, message.from);`,
         replace: `case "quiesce":
@@ -292,7 +259,6 @@ const QUIESCING: readonly Mutant[] = [
     hazard: "H107",
     what: "a quiesced leader does not remember which members were absent",
     patches: [{
-      file: QUIESCE,
       find:
         `quiescence.absent = raft.tracker.members.filter((id) => isSilent(raft, id));`,
       replace: ``,
@@ -304,7 +270,6 @@ const QUIESCING: readonly Mutant[] = [
     what: "late pings do not wake a quiesced member",
     tests: ["tests/unit/host/member/quiesce_test.ts"],
     patches: [{
-      file: "src/host/engine/connections.ts",
       find: `return "late";`,
       replace: `return "unchanged";`,
     }],
@@ -315,7 +280,6 @@ const QUIESCING: readonly Mutant[] = [
     what: "the end of a peer's connection is not reported",
     tests: ["tests/unit/transports/link/idle_test.ts"],
     patches: [{
-      file: "transports/link/inbound.ts",
       find: `if (!hasOther)`,
       replace: `if (!hasOther && hasOther)`,
     }],
@@ -326,7 +290,6 @@ const QUIESCING: readonly Mutant[] = [
     what: "the autopilot judges a quiesced group without waking it",
     tests: ["tests/integration/host/autopilot_test.ts"],
     patches: [{
-      file: "src/host/autopilot.ts",
       find: `else this.#group.barrier().catch(noop);`,
       replace: ``,
     }],
@@ -337,7 +300,6 @@ const QUIESCING: readonly Mutant[] = [
     what: "the autopilot takes quiesced members for gone",
     tests: ["tests/integration/host/autopilot_test.ts"],
     patches: [{
-      file: "src/host/autopilot.ts",
       find: `if (this.#isComplete(status)) this.#health = new Map();`,
       replace: `if (this.#isComplete(status)) noop();`,
     }],
@@ -347,7 +309,6 @@ const QUIESCING: readonly Mutant[] = [
     hazard: "H107",
     what: "a group cannot quiesce while one member is down",
     patches: [{
-      file: QUIESCE,
       find: `if (isSilent(raft, id)) continue;`,
       replace: ``,
     }],
@@ -358,7 +319,6 @@ const QUIESCING: readonly Mutant[] = [
     what: "a leader with a hanging disk continues to lead",
     tests: ["tests/unit/core/stall_test.ts"],
     patches: [{
-      file: TRANSFER,
       find: `if (!raft.isStalled || raft.transferTarget !== null) return;`,
       replace: `if (raft.id > 0) return;`,
     }],
@@ -369,7 +329,6 @@ const QUIESCING: readonly Mutant[] = [
     what: "a leader whose apply() never returns continues to lead",
     tests: ["tests/unit/host/member/hanging_machines_test.ts"],
     patches: [{
-      file: "src/host/member/member.ts",
       find: `machineWatch.isStalled || this.snapshots.isBlocked`,
       replace: `this.snapshots.isBlocked`,
     }],
@@ -381,7 +340,6 @@ const QUIESCING: readonly Mutant[] = [
       "a leader that cannot send a snapshot to its quorum continues to lead",
     tests: ["tests/unit/host/snapshots/resuming_test.ts"],
     patches: [{
-      file: "src/host/member/member.ts",
       find: `machineWatch.isStalled || this.snapshots.isBlocked`,
       replace: `machineWatch.isStalled`,
     }],
@@ -393,7 +351,6 @@ const QUIESCING: readonly Mutant[] = [
       "the ticker waits for a fraction of a millisecond that the clock drops",
     tests: ["tests/unit/host/engine/coarse_clock_test.ts"],
     patches: [{
-      file: "src/util/timers.ts",
       find: `const wholeMs = Math.ceil(delayMs);`,
       replace: `const wholeMs = delayMs;`,
     }],

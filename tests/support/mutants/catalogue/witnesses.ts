@@ -14,7 +14,6 @@ export const WITNESS_MUTANTS: readonly Mutant[] = [
     what: "lists that disagree on a witness bootstrap together",
     tests: ["tests/unit/host/startup/initial_witness_test.ts"],
     patches: [{
-      file: "src/host/startup/first_start.ts",
       find: `[deployment, group, sortedById(members)]`,
       replace: `[deployment, group, withoutRoles(sortedById(members))]`,
     }],
@@ -25,7 +24,6 @@ export const WITNESS_MUTANTS: readonly Mutant[] = [
     what: "the initial witnesses may be a quorum",
     tests: ["tests/unit/host/startup/initial_witness_test.ts"],
     patches: [{
-      file: "src/host/settings.ts",
       find: `witnesses < majority(`,
       replace: `witnesses <= majority(`,
     }],
@@ -36,7 +34,6 @@ export const WITNESS_MUTANTS: readonly Mutant[] = [
     what: "a listed witness joins as a data member",
     tests: ["tests/unit/host/startup/initial_witness_test.ts"],
     patches: [{
-      file: "src/host/startup/discovery/responses.ts",
       find: `wanted ?? "staging"`,
       replace: `"staging"`,
     }],
@@ -47,7 +44,6 @@ export const WITNESS_MUTANTS: readonly Mutant[] = [
     what: "a wrong list turns a wiped voter into a witness",
     tests: ["tests/unit/host/startup/initial_witness_test.ts"],
     patches: [{
-      file: "src/host/startup/discovery/responses.ts",
       find: `return isAdmitted ?`,
       replace: `return true ?`,
     }],
@@ -58,7 +54,6 @@ export const WITNESS_MUTANTS: readonly Mutant[] = [
     what: "a member without a machine acknowledges commands",
     tests: ["tests/unit/host/startup/initial_witness_test.ts"],
     patches: [{
-      file: "src/host/membership/witness.ts",
       find: `!receivesData && `,
       replace: ``,
     }],
@@ -69,7 +64,6 @@ export const WITNESS_MUTANTS: readonly Mutant[] = [
     what: "a command version waits for the release of a witness",
     tests: ["tests/unit/host/member/command_versions_test.ts"],
     patches: [{
-      file: "src/host/member/version_activation.ts",
       find: ` && !core.conf.witnesses.includes(id)`,
       replace: ``,
     }],
@@ -80,7 +74,6 @@ export const WITNESS_MUTANTS: readonly Mutant[] = [
     what: "a leader trusts the version of a silent member",
     tests: ["tests/unit/host/member/command_versions_test.ts"],
     patches: [{
-      file: "src/host/member/version_activation.ts",
       find: `silentMs >= electionMs`,
       replace: `false`,
     }],
@@ -91,7 +84,6 @@ export const WITNESS_MUTANTS: readonly Mutant[] = [
     what: "a follower forwards a write to a leader that may be long gone",
     tests: ["tests/unit/host/peers/idle_links_test.ts"],
     patches: [{
-      file: "src/host/peers/idle_links.ts",
       find: `this.#wasQuiesced = this.#core.quiesced;`,
       replace: ``,
     }],
@@ -102,7 +94,6 @@ export const WITNESS_MUTANTS: readonly Mutant[] = [
     what: "the other voters wake only at the first campaign",
     tests: ["tests/unit/host/peers/idle_links_test.ts"],
     patches: [{
-      file: "src/core/quiesce.ts",
       find: `if (id !== leader && id !== raft.id) ping(raft, id);`,
       replace: ``,
     }],
@@ -124,7 +115,6 @@ export const WITNESS_MUTANTS: readonly Mutant[] = [
     what: "a host with one group keeps a timer after a peer has returned",
     tests: ["tests/unit/host/peers/idle_links_test.ts"],
     patches: [{
-      file: "src/host/membership/leader_balance.ts",
       find: `this.#options.groups().length <= 1`,
       replace: `false`,
     }],
