@@ -7,7 +7,7 @@ import { defineMachine, Table } from "@balsa/raft";
 import { adminApp } from "@balsa/raft/admin";
 import { startMember } from "@balsa/raft/member";
 import * as z from "zod";
-import { pageSchema } from "../src/admin/tables/schemas.ts";
+import { pageSchema } from "../src/admin/routes/tables/schemas.ts";
 import type { AnyGroup } from "../src/host/raft_group.ts";
 import type { Place, Served } from "./member_process.ts";
 import { encodeCbor } from "../src/codec/cbor.ts";

@@ -55,12 +55,12 @@ export {
   Connections,
   isHealthCheck,
   STALLED_MS,
-} from "../../src/admin/listener/connections.ts";
+} from "../../src/admin/http/listener/connections.ts";
 export {
   createHttpServer,
   runListener,
   SOCKET_OPTIONS,
-} from "../../src/admin/listener/listen.ts";
+} from "../../src/admin/http/listener/listen.ts";
 export { allowKeepAlive } from "../../transports/node/deno_bugs.ts";
 
 // HTTP/2, for gRPC

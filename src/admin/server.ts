@@ -10,8 +10,8 @@ import { isExposed } from "../util/exposure.ts";
 import { logOf } from "../util/log.ts";
 import { quoteWords } from "../util/quote_words.ts";
 import { createApp } from "./app.ts";
-import { Connections } from "./listener/connections.ts";
-import { startListener } from "./listener/listen.ts";
+import { Connections } from "./http/listener/connections.ts";
+import { startListener } from "./http/listener/listen.ts";
 import { type AdminOptions, parseAdminOptions } from "./options.ts";
 import { createTokenFile, type TokenFile } from "./token_file.ts";
 

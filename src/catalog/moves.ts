@@ -1,6 +1,6 @@
 /**
  * What the two catalogs do when a group moves between them. The clusters never
- * call each other: a mover, see `admin/move/mover.ts`, runs these steps on both.
+ * call each other: a mover, see `admin/client/move/mover.ts`, runs these steps on both.
  *
  * The source records a plan, and fences the group. The destination then makes the
  * only decision: it either accepts the fenced group's backup, or refuses the plan
@@ -21,8 +21,8 @@ import {
   type CatalogWait,
   groupExists,
   runStep,
-} from "./call_steps.ts";
-import { checkRoom } from "./draft_builder.ts";
+} from "./calls/call_steps.ts";
+import { checkRoom } from "./restore/draft_builder.ts";
 import {
   type ActiveEntry,
   beginMove,
@@ -35,10 +35,10 @@ import {
   MOVE_PLAN,
   moveOf,
   type MovePlan,
-} from "./entries.ts";
-import type { LocalGroups } from "./local_groups.ts";
-import { describePending, describeUnclaimed } from "./pending.ts";
-import type { GroupRestoreOptions } from "./restore.ts";
+} from "./list/entries.ts";
+import type { LocalGroups } from "./reconcile/local_groups.ts";
+import { describePending, describeUnclaimed } from "./list/pending.ts";
+import type { GroupRestoreOptions } from "./restore/group_restore.ts";
 
 /** Asks a host which version of a name's machine it runs. */
 export const RELEASE = "balsa.catalog.release";

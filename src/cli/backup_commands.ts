@@ -5,9 +5,9 @@
  */
 import fs from "node:fs";
 import process from "node:process";
-import { moveGroupAmong } from "../admin/move/move_group.ts";
+import { moveGroupAmong } from "../admin/client/move/move_group.ts";
 import { MAX_PART_BYTES, uploadSchema } from "../admin/schemas.ts";
-import { uploadBackup } from "../admin/upload_client.ts";
+import { uploadBackup } from "../admin/client/upload_backup.ts";
 import { readFirstGroup } from "../codec/backup_set.ts";
 import { isRaftError, messageOf } from "../contracts/errors.ts";
 import type { MemberAddress } from "../core/types.ts";

@@ -11,7 +11,7 @@ import {
   parseKeyText,
   type TableReader,
   tablesSchema,
-} from "../admin/tables/schemas.ts";
+} from "../admin/routes/tables/schemas.ts";
 import { messageOf } from "../contracts/errors.ts";
 import { formatBytes } from "../util/format_bytes.ts";
 import { escapeControls } from "../util/log.ts";
@@ -161,8 +161,10 @@ async function openReader(call: Invocation): Promise<TableReader> {
       },
     };
   }
-  const { openBackup } = await import("../admin/tables/backup_source.ts");
-  const { readPage } = await import("../admin/tables/pages.ts");
+  const { openBackup } = await import(
+    "../admin/routes/tables/backup_source.ts"
+  );
+  const { readPage } = await import("../admin/routes/tables/pages.ts");
   const fail = (error: unknown) => {
     throw new ExitError(EXIT.failed, messageOf(error), error);
   };

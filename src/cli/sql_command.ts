@@ -8,7 +8,7 @@ import process from "node:process";
 import { createInterface } from "node:readline";
 import type { Readable } from "node:stream";
 import { buffer } from "node:stream/consumers";
-import { sqlOutputSchema } from "../admin/tables/schemas.ts";
+import { sqlOutputSchema } from "../admin/routes/tables/schemas.ts";
 import { findControl, splitSql } from "../codec/sql_text.ts";
 import { messageOf } from "../contracts/errors.ts";
 import type { Invocation } from "./command.ts";

@@ -11,7 +11,7 @@ import type { RawNode } from "../core/raw_node.ts";
 import type { MemberId } from "../core/types.ts";
 import type { Clock } from "../util/clock.ts";
 import type { MemberContext } from "./context/context.ts";
-import type { TurnBudget } from "./engine/turn_budget.ts";
+import type { TurnBudget } from "./limits/turn_budget.ts";
 import type { Feed } from "./feed/feed.ts";
 import { LocalGroup } from "./local_group.ts";
 import type { WaitOptions } from "./options.ts";

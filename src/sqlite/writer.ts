@@ -11,7 +11,7 @@
  */
 import { encodeCbor } from "../codec/cbor.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
-import { LoadShedder } from "../host/engine/load_shedder.ts";
+import { LoadShedder } from "../host/limits/load_shedder.ts";
 import { withOutcome } from "../host/writes/proposal_errors.ts";
 import type { Session } from "../host/writes/session.ts";
 import type { HostBudget } from "../host/access.ts";

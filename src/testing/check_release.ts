@@ -4,8 +4,8 @@
  * @module
  */
 import * as z from "zod/mini";
-import { CATALOG_GROUP } from "../catalog/entries.ts";
-import { readGroupNumbers } from "../catalog/group_backup.ts";
+import { CATALOG_GROUP } from "../catalog/list/entries.ts";
+import { readGroupNumbers } from "../catalog/restore/group_backup.ts";
 import type { BackupReader } from "../codec/backup_format.ts";
 import { readBackup } from "../codec/backup_set.ts";
 import { callback, parseOptions, wholeNumber } from "../codec/options.ts";

@@ -49,7 +49,7 @@ import {
 import { type LeaderWork, whileLeading } from "../host/calls/while_leading.ts";
 import type { Clock } from "../util/clock.ts";
 import { LeaseGuard } from "../host/engine/lease_guard.ts";
-import { EventStream } from "../host/engine/event_stream.ts";
+import { EventStream } from "../host/reports/event_stream.ts";
 import { watchFeed } from "../host/feed/watch.ts";
 import { isLeadership } from "../host/context/announcer.ts";
 import { stopError } from "../host/context/stop_reasons.ts";

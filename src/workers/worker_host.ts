@@ -15,7 +15,7 @@ import { runDetached } from "../util/async_context.ts";
 import { systemClock } from "../util/clock.ts";
 import { LOG, Log, toLogSink } from "../util/log.ts";
 import { Outbox } from "../host/engine/outbox.ts";
-import { EventStream } from "../host/engine/event_stream.ts";
+import { EventStream } from "../host/reports/event_stream.ts";
 import type { RaftHostOptions } from "../host/options.ts";
 import type { AnyGroup, GroupOf } from "../host/raft_group.ts";
 import type { DestroyOptions } from "../host/raft_host.ts";

@@ -5,7 +5,7 @@
  */
 import { connect, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
-import type { HttpServer } from "../../src/admin/listener/listen.ts";
+import type { HttpServer } from "../../src/admin/http/listener/listen.ts";
 
 /** The server of a client. */
 export interface RawTarget extends Pick<HttpServer, "address"> {

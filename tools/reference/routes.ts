@@ -4,7 +4,7 @@
  * @module
  */
 import * as z from "zod";
-import { GROUP_PARAMETER } from "../../src/admin/member_routes.ts";
+import { GROUP_PARAMETER } from "../../src/admin/routes/member_routes.ts";
 import { code, codeList, table } from "./markdown.ts";
 
 const BODY = z.object({

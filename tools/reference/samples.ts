@@ -6,7 +6,7 @@
  * @module
  */
 import { adminApp } from "../../src/admin/mod.ts";
-import { processMetrics } from "../../src/admin/process_metrics.ts";
+import { processMetrics } from "../../src/admin/routes/process_metrics.ts";
 import { findProblemList } from "../../src/contracts/problem_list.ts";
 import { KvMachine } from "../../src/machines/kv/mod.ts";
 import { RaftMetrics } from "../../src/metrics/mod.ts";

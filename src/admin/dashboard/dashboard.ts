@@ -5,9 +5,16 @@
  */
 import * as z from "zod";
 import type { AnyGroup } from "../../host/raft_group.ts";
-import { findDatabase, hasTables, type HostView } from "../host_view.ts";
+import {
+  findDatabase,
+  hasTables,
+  type HostView,
+} from "../cluster/host_view.ts";
 import type { AdminSettings } from "../options.ts";
-import { type PeerOperation, shareOperation } from "../peers.ts";
+import {
+  type PeerOperation,
+  shareOperation,
+} from "../cluster/share_operation.ts";
 import { NOT_CACHED, unavailable } from "../http_error.ts";
 import { type Report, type Reporter, reportSchema } from "./report.ts";
 import {

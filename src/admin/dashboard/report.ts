@@ -7,7 +7,7 @@ import * as z from "zod";
 import type { GroupEvent } from "../../contracts/status.ts";
 import { accessOf } from "../../host/access.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
-import { type HostView, releaseProblem } from "../host_view.ts";
+import { type HostView, releaseProblem } from "../cluster/host_view.ts";
 import { SLOTS, type Traffic } from "./traffic.ts";
 
 /** Number of events that a member remembers, and that a dashboard shows. */

@@ -5,8 +5,8 @@
  * @module
  */
 import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
-import type { HostEngine } from "../engine/turns.ts";
-import { EXEMPT, type LoadShedder } from "../engine/load_shedder.ts";
+import type { HostEngine } from "../engine/host_engine.ts";
+import { EXEMPT, type LoadShedder } from "../limits/load_shedder.ts";
 
 /** The deadline and the abort signal of a call. */
 export interface Wait {

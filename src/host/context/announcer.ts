@@ -15,7 +15,7 @@ import type {
   SnapshotMeta,
   Term,
 } from "../../core/types.ts";
-import { EventStream } from "../engine/event_stream.ts";
+import { EventStream } from "../reports/event_stream.ts";
 
 /** The event that reports the progress of a snapshot. */
 export type SnapshotProgress = Extract<

@@ -8,8 +8,8 @@ import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
 import type { Clock } from "../../util/clock.ts";
 import { noop } from "../../util/tasks.ts";
 import { isInstance } from "../../util/realm.ts";
-import { TURN_MS } from "../engine/turn_budget.ts";
-import { MAX_SETTLED_PER_TURN } from "../engine/turns.ts";
+import { TURN_MS } from "../limits/turn_budget.ts";
+import { MAX_SETTLED_PER_TURN } from "../engine/host_engine.ts";
 
 /**
  * Target duration of a slice. The slice size at least halves after a slower slice,

@@ -20,7 +20,7 @@
 import { RaftError } from "../../contracts/errors.ts";
 import type { EntryChunk, Speculation } from "../../rsm/speculation.ts";
 import { incompatibleError } from "../../rsm/versions.ts";
-import type { Lane } from "../engine/turn_budget.ts";
+import type { Lane } from "../limits/turn_budget.ts";
 import type { MemberParts } from "./parts.ts";
 import type { Upgrades } from "./upgrades.ts";
 

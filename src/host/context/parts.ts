@@ -5,7 +5,7 @@
  */
 import type { RawNode } from "../../core/raw_node.ts";
 import type { MachineRunner } from "../../rsm/machine_runner.ts";
-import type { HostEngine } from "../engine/turns.ts";
+import type { HostEngine } from "../engine/host_engine.ts";
 import type { GroupSettings } from "../options.ts";
 
 /** The subset of `MemberContext` that exists before its own components do. */

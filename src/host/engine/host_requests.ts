@@ -13,7 +13,7 @@ import { formatExcess } from "../../util/format_bytes.ts";
 import { uniqueInteger } from "../../util/random.ts";
 import { type Resolvers, withResolvers } from "../../util/tasks.ts";
 import { within } from "../../util/timers.ts";
-import type { PeerConnections } from "./connections.ts";
+import type { PeerConnections } from "./peer_connections.ts";
 
 /** Maximum number of requests that a host handles at the same time (H126). */
 const MAX_HANDLED = 256;

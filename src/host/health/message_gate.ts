@@ -12,7 +12,7 @@ import type { Envelope } from "../../contracts/transport.ts";
 import type { InstallSnapshot, Message, Removed } from "../../core/message.ts";
 import type { GroupId, MemberId } from "../../core/types.ts";
 import { isForwardable } from "../../rsm/command_codec.ts";
-import type { Sender } from "../engine/connections.ts";
+import type { Sender } from "../engine/peer_connections.ts";
 import { isVoteRequest } from "../peers/conflicts.ts";
 import type { MemberContext } from "../context/context.ts";
 

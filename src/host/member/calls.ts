@@ -10,7 +10,7 @@ import {
 import { noop } from "../../util/tasks.ts";
 import type { MemberContext } from "../context/context.ts";
 import { Batches } from "../defined/batches.ts";
-import { EXEMPT } from "../engine/load_shedder.ts";
+import { EXEMPT } from "../limits/load_shedder.ts";
 import { Memberships } from "../membership/memberships.ts";
 import { Proposals } from "../writes/proposals.ts";
 import { Reads } from "../reads/reads.ts";

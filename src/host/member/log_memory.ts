@@ -8,7 +8,7 @@ import type { Message } from "../../core/message.ts";
 import type { Load, Ready } from "../../core/ready.ts";
 import { entryBytes, type LogIndex } from "../../core/types.ts";
 import type { MemberContext } from "../context/context.ts";
-import type { Share } from "../engine/shared_limits.ts";
+import type { Share } from "../limits/shared_limits.ts";
 
 export class LogMemory {
   readonly #context: MemberContext;

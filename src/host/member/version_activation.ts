@@ -5,7 +5,7 @@
  * @module
  */
 import { encodeControlEntry } from "../../rsm/control_entries.ts";
-import { EXEMPT } from "../engine/load_shedder.ts";
+import { EXEMPT } from "../limits/load_shedder.ts";
 import type { Proposals } from "../writes/proposals.ts";
 import type { MemberContext } from "../context/context.ts";
 

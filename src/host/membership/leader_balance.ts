@@ -8,7 +8,7 @@
 import type { MemberId } from "../../core/types.ts";
 import type { Transfers } from "./transfers.ts";
 import type { Clock } from "../../util/clock.ts";
-import type { HostObserver } from "../engine/turns.ts";
+import type { HostObserver } from "../engine/host_engine.ts";
 
 /** Interval between rebalancing steps. */
 const STEP_MS = 5_000;

@@ -10,7 +10,7 @@ import type { Message } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import { jointVote } from "../../core/tracker.ts";
 import type { MemberId } from "../../core/types.ts";
-import type { HostEngine } from "../engine/turns.ts";
+import type { HostEngine } from "../engine/host_engine.ts";
 import type { Peers } from "./peers.ts";
 
 /** Maximum time that a waking leader waits for a quorum, in election timeouts. */

@@ -18,7 +18,7 @@ import type {
   Term,
 } from "../../core/types.ts";
 import { setNewest } from "../../util/maps.ts";
-import type { Sender } from "../engine/connections.ts";
+import type { Sender } from "../engine/peer_connections.ts";
 import { Conflicts, detectConflict, isVoteRequest } from "./conflicts.ts";
 import type { MemberLocations } from "./locations.ts";
 import type { ReceivedRequests } from "./received_requests.ts";

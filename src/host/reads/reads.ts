@@ -15,10 +15,10 @@ import { requestNumberBase } from "../../util/random.ts";
 import { isInstance } from "../../util/realm.ts";
 import { countOf } from "../../util/wording.ts";
 import type { MemberContext } from "../context/context.ts";
-import type { Share } from "../engine/shared_limits.ts";
+import type { Share } from "../limits/shared_limits.ts";
 import type { ReadOptions } from "../options.ts";
-import { MemberShedder } from "../engine/host_shedder.ts";
-import { EXEMPT } from "../engine/load_shedder.ts";
+import { MemberShedder } from "../limits/host_shedder.ts";
+import { EXEMPT } from "../limits/load_shedder.ts";
 import {
   type ForwardableWait,
   PendingCall,

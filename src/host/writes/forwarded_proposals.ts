@@ -6,7 +6,7 @@
  */
 import type { Message, Propose } from "../../core/message.ts";
 import type { MemberContext } from "../context/context.ts";
-import type { Share } from "../engine/shared_limits.ts";
+import type { Share } from "../limits/shared_limits.ts";
 import type { Proposals } from "./proposals.ts";
 
 /**

@@ -28,8 +28,8 @@ import type { Committed } from "../options.ts";
 import { PendingCalls, type Wait } from "../calls/pending_call.ts";
 import { AppendedProposals } from "./appended_proposals.ts";
 import { ForwardedRequests } from "./forwarding.ts";
-import { MemberShedder } from "../engine/host_shedder.ts";
-import { EXEMPT } from "../engine/load_shedder.ts";
+import { MemberShedder } from "../limits/host_shedder.ts";
+import { EXEMPT } from "../limits/load_shedder.ts";
 import {
   dropError,
   expired,
@@ -58,7 +58,7 @@ import {
   type ProposalWait,
 } from "./proposal.ts";
 import type { MemberContext } from "../context/context.ts";
-import type { Share } from "../engine/shared_limits.ts";
+import type { Share } from "../limits/shared_limits.ts";
 import { requestNumberBase } from "../../util/random.ts";
 
 /** Fixed memory cost of a pending call, however small its command is. */

@@ -19,7 +19,7 @@ import type { Clock } from "../../util/clock.ts";
 import { uniqueInteger } from "../../util/random.ts";
 import type { Committed, ProposeOptions, WaitOptions } from "../options.ts";
 import { PROPOSE_OPTIONS } from "../calls/call_options.ts";
-import { EXEMPT } from "../engine/load_shedder.ts";
+import { EXEMPT } from "../limits/load_shedder.ts";
 import type { ProposalWait } from "./proposal.ts";
 import { withOutcome } from "./proposal_errors.ts";
 import type { Proposals } from "./proposals.ts";

@@ -15,7 +15,7 @@ import {
   numberOf,
   ownerOf,
   rescue,
-} from "../../catalog/entries.ts";
+} from "../../catalog/list/entries.ts";
 import { readFirstGroup } from "../../codec/backup_set.ts";
 import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
 import { SnapshotFrameReader } from "../../codec/snapshot_frames.ts";

@@ -9,8 +9,8 @@ import * as z from "zod/mini";
 import { nodeFileSystem } from "../../../storage/node/file_system.ts";
 import { holdsLog, KEPT_PREFIX } from "../../../storage/wal/directory.ts";
 import { WalStorage } from "../../../storage/wal/mod.ts";
-import { CATALOG_GROUP, ISSUED_ABOVE } from "../../catalog/entries.ts";
-import { readGroupNumbers } from "../../catalog/group_backup.ts";
+import { CATALOG_GROUP, ISSUED_ABOVE } from "../../catalog/list/entries.ts";
+import { readGroupNumbers } from "../../catalog/restore/group_backup.ts";
 import type {
   BackupManifest,
   BackupReader,

@@ -13,7 +13,7 @@ import {
 } from "../../contracts/named_calls.ts";
 import type { CommandOptions } from "../../host/defined/named_calls.ts";
 import { MAX_LEADERS } from "../../host/writes/proposal.ts";
-import { TURN_MS } from "../../host/engine/turn_budget.ts";
+import { TURN_MS } from "../../host/limits/turn_budget.ts";
 import { LocalGroup } from "../../host/local_group.ts";
 import type { ReadOptions } from "../../host/options.ts";
 import type { SimRandom } from "../base/prng.ts";

@@ -22,7 +22,7 @@ import {
 } from "../../contracts/state_machine.ts";
 import type { Entry, LogIndex, MemberId, Term } from "../../core/types.ts";
 import { parseEffect } from "../../machines/define/calls.ts";
-import { TURN_MS } from "../../host/engine/turn_budget.ts";
+import { TURN_MS } from "../../host/limits/turn_budget.ts";
 import { CommandCodec, decodeEntry } from "../../rsm/command_codec.ts";
 import type { ApplyOutcome, MachineRunner } from "../../rsm/machine_runner.ts";
 import { isOutdated } from "../../rsm/versions.ts";

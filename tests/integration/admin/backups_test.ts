@@ -9,7 +9,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import type { GroupBackup } from "@balsa/raft";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
-import { Backups, MAX_BACKUPS } from "../../../src/admin/backups.ts";
+import { Backups, MAX_BACKUPS } from "../../../src/admin/backups/backups.ts";
 import { listen } from "../../support/admin/listener/servers.ts";
 import { HttpError } from "../../../src/admin/http_error.ts";
 

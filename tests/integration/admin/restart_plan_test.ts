@@ -2,13 +2,13 @@ import { assertEquals } from "@std/assert";
 import { afterEach, describe, it } from "node:test";
 import { startTestCluster } from "@balsa/raft/testing";
 import fc from "fast-check";
-import { RESERVATION_MS } from "../../../src/admin/reservations.ts";
+import { RESERVATION_MS } from "../../../src/admin/cluster/reservations.ts";
 import { adminApp } from "@balsa/raft/admin";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import {
   planRestart,
   type ReportedMember,
-} from "../../../src/admin/restart_plan.ts";
+} from "../../../src/admin/cluster/restart_plan.ts";
 import type { PlannedMember } from "../../../src/admin/schemas.ts";
 import { withHosts } from "../../support/catalog/hosts.ts";
 import { Journal } from "../../support/host/machines.ts";

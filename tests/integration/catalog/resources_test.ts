@@ -6,7 +6,7 @@ import { describe, it } from "node:test";
 import { RaftError } from "@balsa/raft";
 import { KvStorage } from "@balsa/raft/storage/kv";
 import { WalStorage } from "@balsa/raft/storage/wal";
-import type { Resource } from "../../../src/host/engine/shared_limits.ts";
+import type { Resource } from "../../../src/host/limits/shared_limits.ts";
 import { LocalGroup } from "../../../src/host/local_group.ts";
 import { withHosts } from "../../support/catalog/hosts.ts";
 import {

@@ -15,7 +15,7 @@ import {
 import { defineMachine, type RaftHost } from "@balsa/raft";
 import { startCatalog } from "@balsa/raft/catalog";
 import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
-import * as commands from "../../../src/catalog/entries.ts";
+import * as commands from "../../../src/catalog/list/entries.ts";
 import { decodeCbor, encodeCbor } from "../../../src/codec/cbor.ts";
 import { toHex } from "../../../src/util/bytes.ts";
 import { withPeer } from "../../support/golden/peer.ts";

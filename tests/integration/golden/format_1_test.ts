@@ -11,7 +11,7 @@ import {
 import { startCatalog } from "@balsa/raft/catalog";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { MemoryStorage } from "@balsa/raft/testing";
-import { groupOf } from "../../../src/catalog/entries.ts";
+import { groupOf } from "../../../src/catalog/list/entries.ts";
 import { EMPTY_CONF } from "../../../src/core/types.ts";
 import {
   GroupNames,

@@ -4,7 +4,7 @@ import { assert, assertEquals } from "@std/assert";
 import * as z from "zod";
 import { defineMachine } from "../../../mod.ts";
 import { limitTime } from "../../support/machines/define/support.ts";
-import { MAX_RESUMED_PER_TURN } from "../../../src/host/engine/turn_budget.ts";
+import { MAX_RESUMED_PER_TURN } from "../../../src/host/limits/turn_budget.ts";
 import type { GroupOptions } from "../../../src/host/options.ts";
 import { CHUNK_BYTES, MAX_CACHE_BYTES } from "../../../src/rpc/event_cache.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";

@@ -7,7 +7,7 @@ import { Hono } from "hono";
 import * as z from "zod";
 import { defineMachine } from "../../../mod.ts";
 import { adminApp } from "../../../src/admin/mod.ts";
-import { TURN_MS } from "../../../src/host/engine/turn_budget.ts";
+import { TURN_MS } from "../../../src/host/limits/turn_budget.ts";
 import { MAX_HELD_BYTES, STALLED_MS } from "../../../src/rpc/large_bodies.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
 import { MAX_PIPELINED } from "../../../src/rpc/node_connections.ts";

@@ -1,7 +1,7 @@
 /** Whatever the server, a reader that stalls or disappears harms nobody else. */
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertLess } from "@std/assert";
-import { MAX_BACKUPS } from "../../../src/admin/backups.ts";
+import { MAX_BACKUPS } from "../../../src/admin/backups/backups.ts";
 import { MAX_SHARED_CALLS } from "../../../src/rpc/protocol.ts";
 import type { RawClient } from "../../support/raw_client.ts";
 import {

@@ -8,7 +8,7 @@ import { adminApp } from "@balsa/raft/admin";
 import { type Database, openDatabase } from "@balsa/raft/sqlite";
 import { getRequestListener } from "@hono/node-server";
 import type { Hono } from "hono";
-import { formatCursor } from "../../../src/admin/tables/pages.ts";
+import { formatCursor } from "../../../src/admin/routes/tables/pages.ts";
 import { BALSA } from "../../../src/cli/commands.ts";
 import { balsa, runAs, withServer } from "../../support/cli/run.ts";
 import { alone, assertValues } from "./members.ts";

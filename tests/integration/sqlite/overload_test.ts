@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assert } from "@std/assert";
-import { TURN_MS } from "../../../src/host/engine/turn_budget.ts";
+import { TURN_MS } from "../../../src/host/limits/turn_budget.ts";
 import type { SqliteGroup } from "../../../src/sqlite/coordinator.ts";
 import { createDatabase } from "../../../src/sqlite/database.ts";
 import { SqliteMachine } from "../../../src/sqlite/machine.ts";

@@ -231,36 +231,78 @@ const upwardImports: readonly string[] = [
   "mod.ts -> src/machines/define/store/keys.ts",
   "mod.ts -> src/machines/define/types.ts",
   // The tools would otherwise show tenants as numbers.
-  "src/recovery/groups/group_names.ts -> src/catalog/entries.ts",
+  "src/recovery/groups/group_names.ts -> src/catalog/list/entries.ts",
   "src/recovery/groups/group_names.ts -> src/machines/kv/machine.ts",
   // A dump would otherwise show the effects of a defined machine as bytes.
   "src/recovery/inspect/dump.ts -> src/machines/define/describe_effect.ts",
   // A restore would otherwise keep tenants that its catalog does not list.
-  "src/recovery/restore/restore.ts -> src/catalog/entries.ts",
-  "src/recovery/restore/restore.ts -> src/catalog/group_backup.ts",
+  "src/recovery/restore/restore.ts -> src/catalog/list/entries.ts",
+  "src/recovery/restore/restore.ts -> src/catalog/restore/group_backup.ts",
 ];
 
 /**
- * The layers of `src/host`. A file may import from its own layer and the layers
- * below it. Type-only imports count as well.
+ * The layers within some folders, from the highest to the lowest. A file may
+ * import from its own layer and the layers below it. Type-only imports count as
+ * well. `*` stands for the folder's other files, but not its subfolders.
  */
-const hostOrder: readonly (readonly string[])[] = [
-  ["access.ts", "raft_host.ts"],
-  ["autopilot.ts", "local_group.ts", "startup/"],
-  ["raft_group.ts"],
-  ["member/"],
-  ["health/"],
-  ["defined/"],
-  ["membership/"],
-  ["reads/"],
-  ["writes/"],
-  ["feed/", "snapshots/"],
-  ["context/"],
-  ["calls/"],
-  ["peers/"],
-  ["options.ts", "settings.ts", "initial_members.ts"],
-  ["engine/"],
-];
+const layers: Readonly<Record<string, readonly (readonly string[])[]>> = {
+  "src/host/": [
+    ["access.ts", "raft_host.ts"],
+    ["autopilot.ts", "local_group.ts", "startup/"],
+    ["raft_group.ts"],
+    ["member/"],
+    ["health/"],
+    ["defined/"],
+    ["membership/"],
+    ["reads/"],
+    ["writes/"],
+    ["feed/", "snapshots/"],
+    ["context/"],
+    ["calls/"],
+    ["peers/"],
+    ["options.ts", "settings.ts", "initial_members.ts"],
+    ["engine/"],
+    ["reports/"],
+    ["limits/"],
+  ],
+  "src/catalog/": [
+    ["*"],
+    ["restore/"],
+    ["calls/"],
+    ["reconcile/"],
+    ["list/"],
+    ["types.ts"],
+  ],
+  "src/admin/": [
+    ["*"],
+    ["client/"],
+    ["routes/"],
+    ["dashboard/"],
+    ["backups/"],
+    ["cluster/"],
+    ["http/"],
+    ["access.ts", "http_error.ts", "options.ts", "schemas.ts"],
+  ],
+  "src/machines/define/": [
+    ["*"],
+    ["leader/"],
+    ["idempotency.ts", "problems.ts"],
+    ["releases/", "calls.ts"],
+    ["timers/"],
+    ["state/", "types.ts"],
+    ["store/"],
+  ],
+  "src/simulator/": [
+    ["*"],
+    ["faults/"],
+    ["workloads/"],
+    ["world/"],
+    ["checks/"],
+    ["platform/"],
+    ["options/"],
+    ["base/"],
+  ],
+};
 
 /** The parts that reach a running member only through `src/host/access.ts`. */
 const hostUsers: readonly string[] = ["admin", "member", "rpc", "sqlite"];
@@ -277,7 +319,7 @@ const openHostFiles: readonly string[] = [
 
 /** What else they may import: types and helpers that expose no part of a member. */
 const openHostNames: Readonly<Record<string, readonly string[]>> = {
-  "engine/load_shedder.ts": ["LoadShedder"],
+  "limits/load_shedder.ts": ["LoadShedder"],
   "calls/pending_call.ts": ["Wait"],
   "defined/named_calls.ts": ["LiveMethods", "LiveOptions", "Methods"],
   "feed/feed.ts": ["FeedEntry"],
@@ -290,32 +332,9 @@ const openHostNames: Readonly<Record<string, readonly string[]>> = {
   "writes/session.ts": ["Session", "SessionProposeOptions"],
 };
 
-/**
- * The layers of the simulator, from the highest to the lowest. The files that
- * are in none of these folders run and shrink seeds, and are above all layers.
- */
-const simulatorOrder: readonly string[] = [
-  "faults/",
-  "workloads/",
-  "world/",
-  "checks/",
-  "platform/",
-  "options/",
-  "base/",
-];
-
-/** The folders of defined machines, from the highest layer to the lowest. */
-const defineOrder: readonly string[] = [
-  "leader/",
-  "releases/",
-  "timers/",
-  "state/",
-  "store/",
-];
-
 /** Caches and guards whose entries only their own module creates and uses. */
 const privateRegistries: readonly string[] = [
-  "src/admin/listener/listen.ts servedInTurn",
+  "src/admin/http/listener/listen.ts servedInTurn",
   "src/core/check_conf.ts VERIFIED",
   "src/host/settings.ts usedMachines",
   "src/machines/define/state/table.ts bindings",
@@ -459,18 +478,23 @@ describe("Module graph", () => {
     assertEquals(found.map(describeImport), []);
   });
 
-  it("has no imports from lower to higher layers in src/host", () => {
-    const levelOf = (path: string) =>
-      hostOrder.findLastIndex((names) =>
-        names.some((name) => path.startsWith(`src/host/${name}`))
+  for (const [root, order] of Object.entries(layers)) {
+    it(`has no imports from lower to higher layers in ${root}`, () => {
+      const levelOf = (path: string) => {
+        const name = /^[^/]+\/?/.exec(path.slice(root.length))?.[0] ?? "";
+        const listed = order.findIndex((names) => names.includes(name));
+        if (listed >= 0 || name.endsWith("/")) return listed;
+        return order.findIndex((names) => names.includes("*"));
+      };
+      const files = graph.files.filter((path) => path.startsWith(root));
+      assertEquals(files.filter((path) => levelOf(path) < 0), []);
+      const upward = graph.imports.filter(({ from, to }) =>
+        files.includes(from) && files.includes(to) &&
+        levelOf(to) < levelOf(from)
       );
-    const files = graph.files.filter((path) => unitOf(path) === "host");
-    assertEquals(files.filter((path) => levelOf(path) < 0), []);
-    const upward = graph.imports.filter(({ from, to }) =>
-      files.includes(from) && files.includes(to) && levelOf(to) < levelOf(from)
-    );
-    assertEquals(upward.map(describeImport), []);
-  });
+      assertEquals(upward.map(describeImport), []);
+    });
+  }
 
   it("keeps admin, member, rpc and sqlite from the internals of the host", () => {
     const found = graph.imports.filter(({ from, to }) =>
@@ -492,28 +516,6 @@ describe("Module graph", () => {
 
   it("has no import cycle between files, including type-only imports", () => {
     assertEquals(findCycles((path) => path), []);
-  });
-
-  it("has no imports from lower to higher layers in defined machines", () => {
-    const levelOf = (path: string) =>
-      defineOrder.findIndex((it) =>
-        path.startsWith(`src/machines/define/${it}`)
-      );
-    const upward = graph.imports.filter(({ from, to }) =>
-      levelOf(to) >= 0 && levelOf(to) < levelOf(from)
-    );
-    assertEquals(upward.map(describeImport), []);
-  });
-
-  it("has no imports from lower to higher layers in the simulator", () => {
-    const root = "src/simulator/";
-    const levelOf = (path: string) =>
-      simulatorOrder.findIndex((name) => path.startsWith(root + name));
-    const upward = graph.imports.filter(({ from, to }) =>
-      from.startsWith(root) && to.startsWith(root) &&
-      levelOf(to) < levelOf(from)
-    );
-    assertEquals(upward.map(describeImport), []);
   });
 });
 

@@ -4,7 +4,7 @@
  * @module
  */
 import type { RaftHost } from "@balsa/raft";
-import type { MovePlan } from "../../../src/catalog/entries.ts";
+import type { MovePlan } from "../../../src/catalog/list/entries.ts";
 import { findCatalog } from "../../../src/catalog/host_catalog.ts";
 import type { StepOutput } from "../../../src/catalog/moves.ts";
 import { present } from "../present.ts";

@@ -14,7 +14,7 @@ import {
 } from "@balsa/raft";
 import { type Catalog, startCatalog } from "@balsa/raft/catalog";
 import { KvStorage, openDenoKv, openSqliteKv } from "@balsa/raft/storage/kv";
-import type { CatalogEntry } from "../../../src/catalog/entries.ts";
+import type { CatalogEntry } from "../../../src/catalog/list/entries.ts";
 import { findCatalog } from "../../../src/catalog/host_catalog.ts";
 import { holdMove } from "../catalog/moves.ts";
 import { present } from "../present.ts";

@@ -5,8 +5,8 @@
  */
 import type { Message } from "../../../src/core/message.ts";
 import { RawNode } from "../../../src/core/raw_node.ts";
-import { HostEngine } from "../../../src/host/engine/turns.ts";
-import { StateMemory } from "../../../src/host/engine/state_memory.ts";
+import { HostEngine } from "../../../src/host/engine/host_engine.ts";
+import { StateMemory } from "../../../src/host/limits/state_memory.ts";
 import { Log } from "../../../src/util/log.ts";
 import { firstState } from "../../../src/host/startup/first_start.ts";
 import type { MemberContext } from "../../../src/host/context/context.ts";

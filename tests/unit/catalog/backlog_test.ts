@@ -1,8 +1,8 @@
 /** Which groups a host considers unlisted, and therefore deletes. */
 import { it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { Backlog } from "../../../src/catalog/backlog.ts";
-import { draftOf } from "../../../src/catalog/entries.ts";
+import { Backlog } from "../../../src/catalog/reconcile/backlog.ts";
+import { draftOf } from "../../../src/catalog/list/entries.ts";
 
 it("keeps a promoted draft if a snapshot reports its new name first", () => {
   const backlog = new Backlog([]);

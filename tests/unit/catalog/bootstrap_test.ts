@@ -3,8 +3,8 @@ import { assertEquals } from "@std/assert";
 import { it } from "node:test";
 import type { GroupStatus, MemberStatus } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
-import { nextStep } from "../../../src/catalog/bootstrap.ts";
-import { activation, attempt } from "../../../src/catalog/entries.ts";
+import { nextStep } from "../../../src/catalog/reconcile/bootstrap.ts";
+import { activation, attempt } from "../../../src/catalog/list/entries.ts";
 import { sleep, until } from "../../support/waiting.ts";
 import {
   addressOf,

@@ -8,7 +8,7 @@ import {
 import { describe, it } from "node:test";
 import { type CommittedCommand, RaftError } from "@balsa/raft";
 import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
-import { Entries, once } from "../../../src/catalog/entries.ts";
+import { Entries, once } from "../../../src/catalog/list/entries.ts";
 import { reservedKey } from "../../../src/machines/kv/key_order.ts";
 import { sleep, until } from "../../support/waiting.ts";
 import {

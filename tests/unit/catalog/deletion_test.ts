@@ -3,7 +3,7 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import { describe, it } from "node:test";
 import { RaftError } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
-import { deletion, Entries } from "../../../src/catalog/entries.ts";
+import { deletion, Entries } from "../../../src/catalog/list/entries.ts";
 import { LocalGroup } from "../../../src/host/local_group.ts";
 import { MIN_SKIP } from "../../../src/codec/recovery_term.ts";
 import { skipEntry } from "../../../src/rsm/restore_group.ts";

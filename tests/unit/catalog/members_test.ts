@@ -6,11 +6,11 @@ import { KvMachine } from "@balsa/raft/machines/kv";
 import {
   GroupMembers,
   type NamedMember,
-} from "../../../src/catalog/members.ts";
+} from "../../../src/catalog/reconcile/group_members.ts";
 import {
   askForOverview,
   toOverview,
-} from "../../../src/catalog/removed_host.ts";
+} from "../../../src/catalog/reconcile/removed_host.ts";
 import { LocalGroup } from "../../../src/host/local_group.ts";
 import { sleep, until } from "../../support/waiting.ts";
 import {

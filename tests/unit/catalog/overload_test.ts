@@ -1,7 +1,7 @@
 /** Tests that every admitted change finishes, and that the rest is refused. */
 import { assert, assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
-import { ChangeQueue } from "../../../src/catalog/change_queue.ts";
+import { ChangeQueue } from "../../../src/catalog/calls/change_queue.ts";
 import { systemClock } from "../../../src/util/clock.ts";
 import { withHosts } from "../../support/catalog/hosts.ts";
 import { withVirtualTime } from "../../support/host/virtual_time.ts";

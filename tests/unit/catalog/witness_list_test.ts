@@ -9,8 +9,11 @@ import {
   Entries,
   removal,
   request,
-} from "../../../src/catalog/entries.ts";
-import { followList, toPage } from "../../../src/catalog/witness_list.ts";
+} from "../../../src/catalog/list/entries.ts";
+import {
+  followList,
+  toPage,
+} from "../../../src/catalog/reconcile/witness_list.ts";
 import { LocalHost } from "../../../src/host/raft_host.ts";
 import { type Hosts, withHosts } from "../../support/catalog/hosts.ts";
 

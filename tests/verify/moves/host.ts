@@ -11,7 +11,7 @@ import { crc32 } from "node:zlib";
 import { isRaftError, RaftHost } from "../../../mod.ts";
 import { adminApp } from "../../../src/admin/mod.ts";
 import { MAX_PART_BYTES } from "../../../src/admin/schemas.ts";
-import { Entries, isDraft } from "../../../src/catalog/entries.ts";
+import { Entries, isDraft } from "../../../src/catalog/list/entries.ts";
 import { startCatalog } from "../../../src/catalog/mod.ts";
 import { KvMachine } from "../../../src/machines/kv/mod.ts";
 import { inParallel } from "../../../src/util/tasks.ts";

@@ -7,7 +7,7 @@ import { parseWith } from "../../../codec/parse.ts";
 import type { GroupId } from "../../../core/types.ts";
 import { RaftError } from "../../../contracts/errors.ts";
 import { newestConf, type StoredGroup } from "../../../contracts/storage.ts";
-import type { HostEngine } from "../../engine/turns.ts";
+import type { HostEngine } from "../../engine/host_engine.ts";
 import type { Member } from "../../member/member.ts";
 import type { FirstOptions, StartSettings } from "../../options.ts";
 import { GROUP_ID } from "../../settings.ts";

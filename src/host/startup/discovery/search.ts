@@ -13,7 +13,7 @@ import { unlessAborted } from "../../../util/aborts.ts";
 import { noop } from "../../../util/tasks.ts";
 import { sleep } from "../../../util/timers.ts";
 import { countOf } from "../../../util/wording.ts";
-import type { HostEngine } from "../../engine/turns.ts";
+import type { HostEngine } from "../../engine/host_engine.ts";
 import {
   numberedByAddress,
   SELF_LISTED,

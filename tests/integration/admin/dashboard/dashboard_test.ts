@@ -8,7 +8,7 @@ import { adminApp } from "@balsa/raft/admin";
 import { MAX_PAGES } from "../../../../src/admin/dashboard/dashboard.ts";
 import { Reporter } from "../../../../src/admin/dashboard/report.ts";
 import { Traffic } from "../../../../src/admin/dashboard/traffic.ts";
-import { HostView } from "../../../../src/admin/host_view.ts";
+import { HostView } from "../../../../src/admin/cluster/host_view.ts";
 import { assertEachMentions } from "../../../support/messages.ts";
 import { sleep } from "../../../support/waiting.ts";
 import {

@@ -3,12 +3,12 @@ import { assertEquals, assertLess, assertRejects } from "@std/assert";
 import { connect } from "node:net";
 import { describe, it } from "node:test";
 import { setImmediate } from "node:timers";
-import { Connections } from "../../../../src/admin/listener/connections.ts";
+import { Connections } from "../../../../src/admin/http/listener/connections.ts";
 import {
   createHttpServer,
   runListener,
   startListener,
-} from "../../../../src/admin/listener/listen.ts";
+} from "../../../../src/admin/http/listener/listen.ts";
 import { describeHttp1 } from "../../../support/admin/listener/http1_suite.ts";
 import {
   listen,

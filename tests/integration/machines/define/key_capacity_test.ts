@@ -2,7 +2,7 @@
 import { it } from "node:test";
 import { assertAlmostEquals, assertEquals, assertThrows } from "@std/assert";
 import { defineMachine } from "../../../../mod.ts";
-import { defaultQuota } from "../../../../src/host/engine/state_memory.ts";
+import { defaultQuota } from "../../../../src/host/limits/state_memory.ts";
 import {
   assertCode,
   hooksOf,

@@ -9,11 +9,14 @@ import { EventEmitter, once } from "node:events";
 import { connect } from "node:net";
 import { after, before, describe, it } from "node:test";
 import { Hono } from "hono";
-import type { HttpServer } from "../../../../src/admin/listener/listen.ts";
-import { admitBy } from "../../../../src/admin/bodies.ts";
+import type { HttpServer } from "../../../../src/admin/http/listener/listen.ts";
+import { admitBy } from "../../../../src/admin/http/bodies.ts";
 import { BodyReader } from "../../../../src/http/body_reader.ts";
 import { systemClock } from "../../../../src/util/clock.ts";
-import { readText, respondToError } from "../../../../src/admin/middleware.ts";
+import {
+  readText,
+  respondToError,
+} from "../../../../src/admin/http/middleware.ts";
 import { HttpError } from "../../../../src/admin/http_error.ts";
 import { exchange, RawClient, type RawTarget } from "../../raw_client.ts";
 

@@ -7,14 +7,14 @@ import { createServer } from "node:tls";
 import {
   type ConnectionLimits,
   Connections,
-} from "../../../../src/admin/listener/connections.ts";
+} from "../../../../src/admin/http/listener/connections.ts";
 import {
   createHttpServer,
   type FetchHandler,
   type HttpServer,
   runListener,
   startListener,
-} from "../../../../src/admin/listener/listen.ts";
+} from "../../../../src/admin/http/listener/listen.ts";
 import { trustOptions } from "../../../../transports/node/certificates.ts";
 import { allowKeepAlive } from "../../../../transports/node/deno_bugs.ts";
 import { PeerTrust } from "../../../../transports/node/peer_trust.ts";

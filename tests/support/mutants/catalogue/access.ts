@@ -23,7 +23,7 @@ export const ACCESS_BUGS: readonly Mutant[] = [
     what: "the read token opens the routes with details for operators",
     tests: ["tests/integration/admin/access_test.ts"],
     patches: [{
-      file: "src/admin/guard.ts",
+      file: "src/admin/http/guard.ts",
       find: `access === "inspect" || access === "operate"`,
       replace: `access === "operate"`,
     }],
@@ -64,7 +64,7 @@ export const ACCESS_BUGS: readonly Mutant[] = [
     what: "a host name that only begins like an address allows DNS rebinding",
     tests: ["tests/integration/admin/foreign_pages_test.ts"],
     patches: [{
-      file: "src/admin/foreign_pages.ts",
+      file: "src/admin/http/foreign_pages.ts",
       find: `localhost)$/`,
       replace: `localhost)/`,
     }],

@@ -24,7 +24,7 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     id: "cooldown-ends-before-the-tick",
     hazard: "H110",
     what: "a second long call can begin before the overdue tick",
-    tests: ["tests/unit/host/engine/turn_budget_test.ts"],
+    tests: ["tests/unit/host/limits/turn_budget_test.ts"],
     patches: [{
       find: `if (this.#cooldownTicks > 0) this.#coolDown();`,
       replace: `if (this.#cooldownTicks < 0) this.#coolDown();`,
@@ -34,7 +34,7 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     id: "refused-lane-loses-its-place",
     hazard: "H110",
     what: "the first source of work in a turn starves the others",
-    tests: ["tests/unit/host/engine/turn_budget_test.ts"],
+    tests: ["tests/unit/host/limits/turn_budget_test.ts"],
     patches: [{
       find: `this.#owed.size === 0 || this.#owed.has(lane)`,
       replace: `this.#owed.size >= 0`,
@@ -44,7 +44,7 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     id: "queries-starve-applying",
     hazard: "H110",
     what: "one slice of entries is applied per slow query",
-    tests: ["tests/unit/host/engine/turn_budget_test.ts"],
+    tests: ["tests/unit/host/limits/turn_budget_test.ts"],
     patches: [{
       find: `endedAt + (endedAt - startedAt)`,
       replace: `startedAt`,

@@ -3,8 +3,8 @@ import { assert, assertEquals } from "@std/assert";
 import {
   HostEngine,
   type Participant,
-} from "../../../../src/host/engine/turns.ts";
-import { StateMemory } from "../../../../src/host/engine/state_memory.ts";
+} from "../../../../src/host/engine/host_engine.ts";
+import { StateMemory } from "../../../../src/host/limits/state_memory.ts";
 import { Log } from "../../../../src/util/log.ts";
 import type { GroupWrite } from "../../../../src/contracts/storage.ts";
 import { FakeNetwork } from "../../../support/host/fake_network.ts";

@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { HostEngine } from "../../../../src/host/engine/turns.ts";
-import { StateMemory } from "../../../../src/host/engine/state_memory.ts";
+import { HostEngine } from "../../../../src/host/engine/host_engine.ts";
+import { StateMemory } from "../../../../src/host/limits/state_memory.ts";
 import { Log } from "../../../../src/util/log.ts";
 import { FakeNetwork } from "../../../support/host/fake_network.ts";
 import { MemoryDisk } from "../../../support/host/memory_disk.ts";

@@ -5,7 +5,7 @@ import { defineMachine } from "../../../../mod.ts";
 import {
   MAX_RESUMED_PER_TURN,
   TURN_MS,
-} from "../../../../src/host/engine/turn_budget.ts";
+} from "../../../../src/host/limits/turn_budget.ts";
 import { LocalGroup } from "../../../../src/host/local_group.ts";
 import { KvMachine } from "../../../../src/machines/kv/mod.ts";
 import { FeedReader } from "../../../support/host/feeds.ts";

@@ -1,7 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { RaftHost } from "../../../../mod.ts";
-import { EventStream } from "../../../../src/host/engine/event_stream.ts";
+import { EventStream } from "../../../../src/host/reports/event_stream.ts";
 import type {
   GroupEvent,
   HostEvent,

@@ -3,7 +3,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { Reporter } from "../../../../src/admin/dashboard/report.ts";
 import { Traffic } from "../../../../src/admin/dashboard/traffic.ts";
-import { HostView } from "../../../../src/admin/host_view.ts";
+import { HostView } from "../../../../src/admin/cluster/host_view.ts";
 import { adminApp } from "../../../../src/admin/mod.ts";
 import { LocalGroup } from "../../../../src/host/local_group.ts";
 import { call, TOKEN } from "../../../support/admin/cluster.ts";

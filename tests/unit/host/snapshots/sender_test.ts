@@ -11,7 +11,7 @@ import {
   type SnapshotMeta,
   type Term,
 } from "../../../../src/core/types.ts";
-import { BulkLane } from "../../../../src/host/engine/bulk_lane.ts";
+import { BulkLane } from "../../../../src/host/limits/bulk_lane.ts";
 import { SnapshotSender } from "../../../../src/host/snapshots/sender.ts";
 import type { SnapshotReader } from "../../../../src/contracts/storage.ts";
 import type { SnapshotTransfer } from "../../../../src/contracts/transport.ts";

@@ -6,7 +6,7 @@ import {
   assertStringIncludes,
   assertThrows,
 } from "@std/assert";
-import { GroupSlots } from "../../../../src/host/engine/group_slots.ts";
+import { GroupSlots } from "../../../../src/host/limits/group_slots.ts";
 import { parseGroupOptions } from "../../../../src/host/settings.ts";
 import type { SnapshotSource } from "../../../../src/contracts/state_machine.ts";
 import { Journal } from "../../../support/host/machines.ts";

@@ -4,7 +4,7 @@ import * as z from "zod";
 import { defineMachine, Table } from "../../../../mod.ts";
 import { isRaftError } from "../../../../src/contracts/errors.ts";
 import { RESERVE } from "../../../../src/contracts/machine_internals.ts";
-import { defaultQuota } from "../../../../src/host/engine/state_memory.ts";
+import { defaultQuota } from "../../../../src/host/limits/state_memory.ts";
 import { startMember } from "../../../../src/member/mod.ts";
 import { readMemoryLimits } from "../../../../src/util/memory_limits.ts";
 import { serveCalls } from "../../../support/e2e/rpc.ts";

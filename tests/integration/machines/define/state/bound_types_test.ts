@@ -4,7 +4,7 @@ import { describe, it } from "node:test";
 import fc from "fast-check";
 import * as z from "zod";
 import { defineMachine, Table } from "../../../../../mod.ts";
-import { readPage } from "../../../../../src/admin/tables/pages.ts";
+import { readPage } from "../../../../../src/admin/routes/tables/pages.ts";
 import {
   listTables,
   scanTable,

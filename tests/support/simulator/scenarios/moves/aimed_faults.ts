@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { draftOf, groupOf } from "../../../../../src/catalog/entries.ts";
+import { draftOf, groupOf } from "../../../../../src/catalog/list/entries.ts";
 import { RaftError } from "../../../../../src/contracts/errors.ts";
 import type { GroupId } from "../../../../../src/core/types.ts";
 import { LocalGroup } from "../../../../../src/host/local_group.ts";

@@ -9,8 +9,8 @@ import {
   Entries,
   groupOf,
   ISSUED_ABOVE,
-} from "../../../../../src/catalog/entries.ts";
-import { hasVote } from "../../../../../src/catalog/members.ts";
+} from "../../../../../src/catalog/list/entries.ts";
+import { hasVote } from "../../../../../src/catalog/reconcile/group_members.ts";
 import type {
   Catalog,
   CatalogOptions,

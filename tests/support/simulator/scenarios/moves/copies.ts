@@ -12,7 +12,7 @@ import {
   moveOf,
   type MovePlan,
   numberOf,
-} from "../../../../../src/catalog/entries.ts";
+} from "../../../../../src/catalog/list/entries.ts";
 import type { GroupId } from "../../../../../src/core/types.ts";
 import { fail } from "../../../../../src/simulator/base/violation.ts";
 import { NUMBER_PREFIX } from "../../../../../src/util/group_selector.ts";

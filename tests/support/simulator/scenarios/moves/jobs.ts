@@ -5,7 +5,7 @@
  *
  * @module
  */
-import { draftOf, groupOf } from "../../../../../src/catalog/entries.ts";
+import { draftOf, groupOf } from "../../../../../src/catalog/list/entries.ts";
 import { isRaftError, RaftError } from "../../../../../src/contracts/errors.ts";
 import type { GroupId } from "../../../../../src/core/types.ts";
 import type { AnyGroup } from "../../../../../src/host/raft_group.ts";

@@ -4,8 +4,11 @@
  *
  * @module
  */
-import { runMover, type RunStep } from "../../../../../src/admin/move/mover.ts";
-import type { MovePlan } from "../../../../../src/catalog/entries.ts";
+import {
+  runMover,
+  type RunStep,
+} from "../../../../../src/admin/client/move/mover.ts";
+import type { MovePlan } from "../../../../../src/catalog/list/entries.ts";
 import { isRaftError, RaftError } from "../../../../../src/contracts/errors.ts";
 import type { SimRandom } from "../../../../../src/simulator/base/prng.ts";
 import { fail } from "../../../../../src/simulator/base/violation.ts";

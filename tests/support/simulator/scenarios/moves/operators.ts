@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { backUpGroups } from "../../../../../src/admin/group_backup.ts";
+import { backUpGroups } from "../../../../../src/admin/backups/back_up_groups.ts";
 import { readBackup } from "../../../../../src/codec/backup_set.ts";
 import { isRaftError } from "../../../../../src/contracts/errors.ts";
 import type { SimRandom } from "../../../../../src/simulator/base/prng.ts";

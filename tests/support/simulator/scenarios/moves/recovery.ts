@@ -8,7 +8,7 @@ import {
   CATALOG_GROUP,
   groupOf,
   ISSUED_ABOVE,
-} from "../../../../../src/catalog/entries.ts";
+} from "../../../../../src/catalog/list/entries.ts";
 import { isRaftError } from "../../../../../src/contracts/errors.ts";
 import {
   newestConf,

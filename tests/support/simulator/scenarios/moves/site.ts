@@ -4,13 +4,13 @@
  *
  * @module
  */
-import { HostView } from "../../../../../src/admin/host_view.ts";
+import { HostView } from "../../../../../src/admin/cluster/host_view.ts";
 import {
   CATALOG_GROUP,
   type CatalogEntry,
   groupOf,
   ownerOf,
-} from "../../../../../src/catalog/entries.ts";
+} from "../../../../../src/catalog/list/entries.ts";
 import type {
   Catalog,
   StartedGroup,

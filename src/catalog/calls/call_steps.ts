@@ -1,0 +1,196 @@
+/**
+ * The steps that the catalog's calls share: committing a change to the list, and
+ * waiting for a condition, both within the deadline of the whole call.
+ *
+ * @module
+ */
+import { isRaftError, RaftError } from "../../contracts/errors.ts";
+import { refuseUndefined } from "../../contracts/named_calls.ts";
+import type { WaitOptions } from "../../host/options.ts";
+import type { LocalHost } from "../../host/raft_host.ts";
+import type { Session } from "../../host/writes/session.ts";
+import type {
+  KvCommand,
+  KvResult,
+  KvTxn,
+  KvTxnResult,
+} from "../../machines/kv/types.ts";
+import { sleep } from "../../util/timers.ts";
+import type { QueuedCall } from "./change_queue.ts";
+import {
+  type CatalogEntry,
+  type CatalogReceipt,
+  type Entries,
+  type KeyedCall,
+  once,
+} from "../list/entries.ts";
+import { describeMove } from "../list/pending.ts";
+import type { CatalogChangeOptions } from "../types.ts";
+
+export const POLL_MS = 25;
+
+/** The deadline, abort signal and error context of one call. */
+export interface CatalogWait extends QueuedCall {
+  /** `unknown` if the call has changed the list. */
+  readonly outcome?: "notAppended" | "unknown";
+}
+
+interface FollowedList {
+  readonly entries: Entries;
+  readonly ended: AbortSignal;
+}
+
+export class CallSteps {
+  readonly #host: LocalHost;
+  readonly #groups: FollowedList;
+  readonly #session: Session<KvCommand, KvResult>;
+
+  constructor(
+    host: LocalHost,
+    groups: FollowedList,
+    session: Session<KvCommand, KvResult>,
+  ) {
+    this.#host = host;
+    this.#groups = groups;
+    this.#session = session;
+  }
+
+  /** Returns the options for one step of a call. */
+  remaining({ deadline, signal }: CatalogWait): WaitOptions {
+    const leftMs = Math.ceil(deadline - this.#host.clock.now());
+    return { signal, timeoutMs: Math.max(1, leftMs) };
+  }
+
+  /** Proposes the change of a call. A retry gets the first call's result. */
+  async change(
+    call: string,
+    change: KvTxn,
+    { wait, options }: { wait: CatalogWait; options: CatalogChangeOptions },
+  ): Promise<Pick<KvTxnResult, "revision" | "succeeded">> {
+    const keyed = this.identify(call, options);
+    if (keyed === undefined) {
+      return await this.propose(change, wait) as KvTxnResult;
+    }
+    const expired = this.#groups.entries.expiredReceipts(keyed.now);
+    await this.propose(once(keyed, change, expired), wait);
+    const receipt = this.findReceipt(keyed, wait);
+    if (!receipt) throw new Error("Cannot find the receipt of a change");
+    return receipt;
+  }
+
+  identify(
+    call: string,
+    options: CatalogChangeOptions,
+  ): KeyedCall | undefined {
+    const [method = ""] = call.split(" ");
+    refuseUndefined({ name: method }, options, "idempotencyKey", "notAppended");
+    const { idempotencyKey: key } = options;
+    if (key === undefined) return undefined;
+    return { key, call, now: this.#host.clock.wallNow() };
+  }
+
+  findReceipt(
+    keyed: KeyedCall,
+    wait: CatalogWait,
+  ): CatalogReceipt | undefined {
+    const receipt = this.#groups.entries.receiptOf(keyed);
+    if (receipt === undefined || receipt.call === keyed.call) return receipt;
+    const message =
+      `${wait.action}: its idempotency key was already used for another call`;
+    throw new RaftError("keyReused", message, { outcome: "notAppended" });
+  }
+
+  /**
+   * Proposes a transaction. The cast is safe, because the catalog's
+   * transactions read nothing, and so have no other kind of result.
+   */
+  async transact(command: KvTxn, wait: CatalogWait): Promise<KvTxnResult> {
+    return await runStep(wait, this.propose(command, wait)) as KvTxnResult;
+  }
+
+  async propose(command: KvCommand, wait: CatalogWait): Promise<KvResult> {
+    try {
+      const options = this.remaining(wait);
+      return (await this.#session.propose(command, options)).result;
+    } catch (error) {
+      if (!isRaftError(error, "storeFull")) throw error;
+    }
+    const message =
+      `${wait.action}: the catalog is full in "${this.#host.deployment}"`;
+    throw new RaftError("storeFull", message, { outcome: "notAppended" });
+  }
+
+  /**
+   * Polls until `findObstacle`, which describes what the call still waits for,
+   * returns `null`.
+   */
+  async until(
+    { action, deadline, outcome, signal }: CatalogWait,
+    findObstacle: (isLate: boolean) => string | null,
+  ): Promise<void> {
+    const { clock } = this.#host;
+    for (;;) {
+      signal?.throwIfAborted();
+      const isLate = clock.now() >= deadline;
+      const reason = findObstacle(isLate);
+      if (reason === null) return;
+      if (this.#groups.ended.aborted) {
+        const message = `${action}: the catalog has stopped`;
+        throw new RaftError("stopped", message, { outcome });
+      }
+      if (isLate) {
+        const sequel = outcome === "notAppended"
+          ? ""
+          : ". The hosts continue in the background";
+        const message = `${action} in time: ${reason}${sequel}`;
+        throw new RaftError("timeout", message, { outcome });
+      }
+      await sleep(POLL_MS, { clock, signal });
+    }
+  }
+}
+
+export function groupExists({ action }: CatalogWait, hint = ""): RaftError {
+  const message = `${action}: it already exists${hint}`;
+  return new RaftError("groupExists", message, { outcome: "notAppended" });
+}
+
+/** @throws {RaftError} `groupMoving` if the group is moving. */
+export function refuseMoving(
+  { action }: CatalogWait,
+  entry: CatalogEntry | undefined,
+): void {
+  if (entry?.stage !== "active" || !entry.move || entry.isCanceled) return;
+  const message = `${action}: ${describeMove(entry.name, entry.move)}`;
+  throw new RaftError("groupMoving", message, { outcome: "notAppended" });
+}
+
+/** @throws {RaftError} `groupMoved` if a name has moved to another cluster. */
+export function refuseMoved(
+  { action }: CatalogWait,
+  movedTo: string | undefined,
+  hint =
+    ". With the option `force`, both clusters would serve a group with this name",
+): void {
+  if (movedTo === undefined) return;
+  const message = `${action}: it has moved to ${
+    JSON.stringify(movedTo)
+  }${hint}`;
+  throw new RaftError("groupMoved", message, {
+    movedTo,
+    outcome: "notAppended",
+  });
+}
+
+/** Rethrows a step's error with the action and outcome of the whole call. */
+export function runStep<T>(wait: CatalogWait, step: Promise<T>): Promise<T> {
+  const { action, outcome, signal } = wait;
+  return step.catch((cause) => {
+    signal?.throwIfAborted();
+    // Keep an error that already names the action. It comes from an inner step,
+    // whose outcome is more precise.
+    if (!isRaftError(cause) || cause.message.startsWith(action)) throw cause;
+    const message = `${action}: ${cause.message.replace(/^Cannot/, "cannot")}`;
+    throw new RaftError(cause.code, message, { cause, outcome });
+  });
+}

@@ -1,0 +1,49 @@
+/**
+ * Tells operators what the catalog has not finished, and how to end it.
+ *
+ * @module
+ */
+import { NUMBER_PREFIX } from "../../util/group_selector.ts";
+import { quoteWords } from "../../util/quote_words.ts";
+import { type CatalogEntry, type MovePlan, ownerOf } from "./entries.ts";
+
+/** Returns `undefined` unless the entry stands for a change that is under way. */
+export function describePending(entry: CatalogEntry): string | undefined {
+  const name = ownerOf(entry);
+  const group = `Group ${JSON.stringify(name)}`;
+  const remove = `balsa groups delete ${quoteWords([name])}`;
+  switch (entry.stage) {
+    case "active":
+      if (entry.move === undefined) return;
+      return entry.isCanceled
+        ? `${group} is being restored after a canceled move`
+        : describeMove(name, entry.move);
+    case "requested":
+    case "bootstrapping":
+      return `${group} is being created, which needs a majority of the hosts. To cancel, run: ${remove}`;
+    case "restoring":
+      return `${group} is being restored by member ${entry.builder}. To cancel, run: balsa groups delete ${NUMBER_PREFIX}${entry.group}`;
+    case "accepted":
+      return `${group} is switching to restored data, which finishes as soon as the old and the new group have a quorum. To delete both, run: ${remove} --force`;
+    case "deleting":
+      return `${group} is being deleted, which needs its quorum. To finish without it, run: ${remove} --force`;
+    case "abandoned":
+      return `${group} is being deleted by force, which needs every host. To finish, start or remove the missing hosts, and run: ${remove} --force`;
+  }
+}
+
+export function describeMove(name: string, { to }: MovePlan): string {
+  return `Group ${JSON.stringify(name)} is moving to ${
+    JSON.stringify(to)
+  }, and refuses all calls. Unless the move is still running, finish it with: balsa groups move ${
+    quoteWords([name])
+  } --to URL. Until the destination serves it, --cancel undoes the move`;
+}
+
+export function describeUnclaimed(
+  { name, owner }: CatalogEntry & { readonly stage: "unclaimed" },
+): string {
+  return `A recovery found a copy of group ${
+    JSON.stringify(owner)
+  } that the catalog did not list, and kept it as ${name}. It is not served. See docs/runbooks/lost-quorum.md to restore or delete it`;
+}

@@ -1,0 +1,88 @@
+/**
+ * Keeps a removed host informed until its groups have removed it too.
+ *
+ * The host's member of the catalog stops when it learns of the removal,
+ * possibly before it has replayed the list after a restart. A group may still
+ * depend on the host, even as its only voter, so the host asks its peers for
+ * the groups and members.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import type { GroupStatus } from "../../contracts/status.ts";
+import type { GroupId } from "../../core/types.ts";
+import type { GroupHost } from "../../host/raft_group.ts";
+import { noop } from "../../util/tasks.ts";
+import { type CatalogEntry, ownerOf } from "../list/entries.ts";
+import type { WantedMembers } from "./group_members.ts";
+
+/** Asks a host for an {@linkcode Overview}. */
+export const OVERVIEW = "balsa.catalog.overview";
+const RESPONSE_MS = 2_000;
+
+/** An up-to-date host's view of the catalog. */
+export interface Overview extends WantedMembers {
+  readonly clusterId: number;
+  /** Includes groups that are bootstrapping or waiting to be fenced. */
+  readonly groups: readonly {
+    readonly name: string;
+    readonly group: GroupId;
+    /** False once the group is known to work without the removed hosts. */
+    readonly mayNeedRemovedHost: boolean;
+  }[];
+}
+
+const SCHEMA: z.ZodMiniType<Overview> = z.object({
+  clusterId: z.int(),
+  groups: z.array(
+    z.object({
+      name: z.string(),
+      group: z.int(),
+      mayNeedRemovedHost: z.boolean(),
+    }),
+  ),
+  removed: z.array(z.int()),
+  members: z.array(z.object({
+    id: z.int(),
+    address: z.string(),
+    role: z.enum(["voter", "learner", "staging", "witness"]),
+  })),
+});
+
+/** Returns `null` if this host is not ready or is a witness. */
+export function toOverview(
+  { conf, id, members, ready }: GroupStatus,
+  entries: readonly CatalogEntry[],
+  mayNeedRemovedHost: (entry: CatalogEntry) => boolean,
+): Overview | null {
+  if (!ready || conf.witnesses.includes(id)) return null;
+  const groups = entries.filter((entry) => "group" in entry).map((entry) => ({
+    name: ownerOf(entry),
+    group: entry.group,
+    mayNeedRemovedHost: mayNeedRemovedHost(entry),
+  }));
+  const own = members.map(({ id, address, role }) => ({ id, address, role }));
+  const { clusterId, removed } = conf;
+  return { clusterId, groups, members: own, removed };
+}
+
+/** Fetches an overview from any host of this cluster that knows of the removal. */
+export async function askForOverview(
+  host: Pick<GroupHost, "request">,
+  { conf, id }: Pick<GroupStatus, "conf" | "id">,
+  addresses: Iterable<string>,
+): Promise<Overview | undefined> {
+  const responses = await Promise.all(
+    [...addresses].map((address) =>
+      host.request(address, OVERVIEW, null, { timeoutMs: RESPONSE_MS })
+        .catch(noop)
+    ),
+  );
+  return responses.map((response) => SCHEMA.safeParse(response).data)
+    // A member that never joined does not know its cluster id, so it accepts
+    // any.
+    .filter((one) =>
+      conf.voters.length === 0 || one?.clusterId === conf.clusterId
+    )
+    .find((overview) => overview?.removed.includes(id));
+}
