@@ -22,7 +22,10 @@ export interface Patch {
 export interface Mutant {
   /** Name of the mutant on the command line and in the report. */
   readonly id: string;
-  /** The hazards or sections of the thesis whose rules the bug breaks. */
+  /**
+   * The hazards or sections of the thesis whose rules the bug breaks, or `–` if
+   * none fits.
+   */
   readonly hazard: string;
   /** What the library does wrong. */
   readonly what: string;
@@ -37,6 +40,9 @@ export interface Mutant {
   /** The replacements that create the bug. All of them are applied. */
   readonly patches: readonly Patch[];
 }
+
+/** A mutant whose list supplies the fields that it omits. */
+export type Bug = Pick<Mutant, "id" | "patches" | "what"> & Partial<Mutant>;
 
 /** A patch does not fit the sources any more. */
 export class StalePatchError extends Error {

@@ -1,4 +1,4 @@
-import { existsSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertMatch, assertThrows } from "@std/assert";
 import { parseArguments } from "../../../support/mutants/arguments.ts";
@@ -66,6 +66,16 @@ describe("the catalogue of mutants (H140)", () => {
       assertMatch(hazard, /^(–|(H\d+|§\d+(\.\d+)*)(, (H\d+|§\d+(\.\d+)*))*)$/);
       assert(what.length > 20, id);
     }
+  });
+
+  it("cites only hazards that the docs describe", () => {
+    const page = readFileSync("docs/internals/hazards.md", "utf8");
+    const unknown = MUTANTS.flatMap(({ id, hazard }) =>
+      (hazard.match(/H\d+/g) ?? [])
+        .filter((name) => !page.includes(`<a id="${name.toLowerCase()}">`))
+        .map((name) => `${id}: ${name}`)
+    );
+    assertEquals(unknown, []);
   });
 
   it("contains no two mutants with the same patches", () => {

@@ -102,7 +102,7 @@ export const BATCH_BUGS: readonly Mutant[] = [
   },
   {
     id: "stop-ignores-batched-calls",
-    hazard: "H124",
+    hazard: "–",
     what: "stop() rejects the calls that wait for their batch",
     tests,
     patches: [{

@@ -162,7 +162,7 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "request-of-another-term",
-    hazard: "H96, H105",
+    hazard: "H105",
     what: "a follower takes an entry of its earlier run for its request",
     tests: PROPOSAL_TESTS,
     patches: [{
@@ -205,7 +205,7 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "request-ids-start-at-zero",
-    hazard: "H96, H105",
+    hazard: "H105",
     what: "a restarted member reuses the request ids of its earlier proposals",
     tests: ["tests/unit/host/writes/request_ids_test.ts"],
     patches: [{
@@ -342,7 +342,7 @@ const CHANGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "change-forwarded-twice",
-    hazard: "H104",
+    hazard: "H102",
     what: "a membership change can take effect twice if its response is lost",
     tests: ["tests/unit/host/membership/membership_test.ts"],
     patches: [{
@@ -352,7 +352,7 @@ const CHANGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "corrected-address-comes-back",
-    hazard: "H88",
+    hazard: "H90",
     what: "a waiting change restores an address that another caller corrected",
     tests: ["tests/unit/host/membership/membership_callers_test.ts"],
     patches: [{
@@ -372,7 +372,7 @@ const CHANGE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "joint-change-called-done",
-    hazard: "H82",
+    hazard: "H91",
     what:
       "a change is reported as done while its joint configuration is active",
     tests: ["tests/unit/host/membership/membership_test.ts"],
@@ -441,7 +441,7 @@ const NOTICE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "notice-held-for-whole-burst",
-    hazard: "H32",
+    hazard: "H31",
     what: "every commit extends the wait of a held empty append",
     tests: NOTICE_TESTS,
     patches: [{

@@ -8,13 +8,12 @@ import type { Mutant } from "../mutant.ts";
 const DELETION_TESTS = ["tests/unit/catalog/deletion_test.ts"];
 const RESTORE_TESTS = ["tests/integration/catalog/group_restore_test.ts"];
 const FORMAT_1_TESTS = ["tests/integration/golden/format_1_test.ts"];
-const hazard = "H80";
 
 /** All mutants of this file. */
 export const CATALOG_BUGS: readonly Mutant[] = [
   {
     id: "unknown-stage-is-no-entry",
-    hazard,
+    hazard: "–",
     what: "a host takes a later release's catalog entry for a missing one",
     tests: ["tests/unit/catalog/later_release_test.ts"],
     patches: [{
@@ -25,7 +24,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-bootstraps-in-replay",
-    hazard,
+    hazard: "–",
     what: "a host bootstraps a deleted group while it replays old lists",
     patches: [{
       find: `return isCurrent && entry.members.some(`,
@@ -34,7 +33,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-joins-in-replay",
-    hazard,
+    hazard: "–",
     what: "a host starts a deleted group while it replays old lists",
     patches: [{
       find: `return isCurrent || host.hasGroup(entry.group);`,
@@ -43,7 +42,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-bootstraps-again",
-    hazard,
+    hazard: "H80",
     what: "a host without data bootstraps an active group",
     patches: [{
       find: `{ join: true, members: moved }`,
@@ -52,7 +51,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-hands-out-an-attempt",
-    hazard,
+    hazard: "–",
     what: "a program gets a group that the leader can still give up",
     patches: [{
       find: `!isPermanent(entry) || this.#isLoading(entry)`,
@@ -61,7 +60,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-hands-out-in-replay",
-    hazard,
+    hazard: "–",
     what: "a program gets a deleted group while the host replays old lists",
     patches: [{
       find: `if (this.#groups.followed === null) return undefined;`,
@@ -70,7 +69,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-deletes-the-unlisted",
-    hazard,
+    hazard: "–",
     what:
       "a host deletes every group that is missing from its version of the list",
     patches: [{
@@ -80,7 +79,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-keeps-the-deleted",
-    hazard,
+    hazard: "–",
     what: "a host stops a deleted group, but keeps its data",
     patches: [{
       find:
@@ -91,7 +90,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   {
     id: "catalog-deletes-without-fence",
     tests: DELETION_TESTS,
-    hazard: "§6.4",
+    hazard: "–",
     what: "a name becomes free while its group still has a quorum",
     patches: [{
       find: `await member.fence();`,
@@ -101,7 +100,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   {
     id: "catalog-delete-does-not-wait",
     tests: DELETION_TESTS,
-    hazard: "§6.4",
+    hazard: "–",
     what: "a deletion succeeds before the group has committed its fence",
     patches: [{
       find: `      await this.#untilGone(entry, wait);
@@ -112,7 +111,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   {
     id: "catalog-applies-after-fence",
     tests: DELETION_TESTS,
-    hazard: "§6.4",
+    hazard: "–",
     what: "a group accepts writes after its fence",
     patches: [{
       find:
@@ -122,8 +121,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-reads-after-fence",
-    tests: DELETION_TESTS,
     hazard: "§6.4",
+    tests: DELETION_TESTS,
     what: "a group answers queries after its fence",
     patches: [{
       find: `if (this.#fence) throw fenceError(this.#fence, "read");`,
@@ -133,7 +132,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   {
     id: "catalog-captures-after-fence",
     tests: DELETION_TESTS,
-    hazard: "§6.4",
+    hazard: "–",
     what: "a snapshot or backup hides the fence",
     patches: [{
       find: `this.#fence = restored.fence;`,
@@ -143,7 +142,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   {
     id: "catalog-forces-without-all-hosts",
     tests: DELETION_TESTS,
-    hazard: "§6.4",
+    hazard: "–",
     what: "a forced deletion overlooks a host that is cut off",
     patches: [{
       find: `{ needsAll: true }`,
@@ -152,7 +151,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "first-format-live-group-has-ended",
-    hazard,
+    hazard: "–",
     what: "a host takes a listed group of format 1 for one that has ended",
     tests: FORMAT_1_TESTS,
     patches: [{
@@ -162,7 +161,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "first-format-deletion-is-forgotten",
-    hazard,
+    hazard: "–",
     what: "a recovery brings back a group that format 1 has deleted",
     tests: FORMAT_1_TESTS,
     patches: [{
@@ -172,7 +171,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "first-format-group-never-served",
-    hazard,
+    hazard: "–",
     what: "a recovery drops an unlisted group of format 1, which has no name",
     tests: FORMAT_1_TESTS,
     patches: [{
@@ -183,7 +182,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   {
     id: "catalog-restores-a-deletion",
     tests: DELETION_TESTS,
-    hazard: "§6.4",
+    hazard: "–",
     what: "a new cluster waits for the fence of a group that it does not have",
     patches: [{
       find: `stage.stage !== "active" || predatesRecovery`,
@@ -193,7 +192,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   {
     id: "catalog-waits-for-other-groups",
     tests: ["tests/unit/catalog/isolation_test.ts"],
-    hazard: "§6.4",
+    hazard: "–",
     what: "a creation waits for the hanging start of another group",
     patches: [{
       find: `(step.name ?? name) === name &&`,
@@ -203,7 +202,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   {
     id: "catalog-forces-a-running-group",
     tests: ["tests/unit/catalog/isolation_test.ts"],
-    hazard: "§6.4",
+    hazard: "–",
     what: "a host confirms a forced deletion before its member has stopped",
     patches: [{
       find: ` || isForced && step.action === "delete"`,
@@ -213,7 +212,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   {
     id: "catalog-backup-omits-a-group",
     tests: ["tests/integration/admin/group_backup_test.ts"],
-    hazard: "§6.4",
+    hazard: "–",
     what: "a backup lists a deleted group that it does not contain",
     patches: [{
       find: `if (!missing.every(isIntact)) continue;`,
@@ -222,7 +221,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-open-is-stale",
-    hazard: "§6.4",
+    hazard: "H94",
     what: "`open` does not ask a quorum",
     patches: [{
       find: `await this.#groups.catchUp(options);`,
@@ -231,7 +230,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-replaces-a-name",
-    hazard: "§6.4",
+    hazard: "–",
     what: "a creation replaces the group that has the name",
     patches: [{
       find: `...names.map((name) => ({ key: NAMES + name, exists: false })),`,
@@ -250,7 +249,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-activates-late",
-    hazard,
+    hazard: "–",
     what: "a late activation brings back a deleted group or an old attempt",
     patches: [{
       find: `ifUnchanged(entry, [put(entry.name, { stage: "active", group })])`,
@@ -259,7 +258,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-attempts-late",
-    hazard,
+    hazard: "–",
     what: "a late attempt replaces an active group",
     patches: [{
       find: `entry.revision;
@@ -270,7 +269,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-reuses-a-number",
-    hazard,
+    hazard: "H87",
     what: "a new attempt has the number of the last one",
     patches: [{
       find: `ISSUED_ABOVE + entry.revision`,
@@ -279,7 +278,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-tries-once",
-    hazard,
+    hazard: "–",
     what: "the leader keeps an initial member that has failed",
     patches: [{
       find: `if (!canSucceed) return`,
@@ -289,7 +288,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   {
     id: "catalog-bootstraps-a-minority",
     tests: ["tests/unit/catalog/bootstrap_test.ts"],
-    hazard,
+    hazard: "–",
     what: "a new group stores its data on a minority of the voters",
     patches: [{
       find: `chosen.length > voters.length / 2`,
@@ -299,7 +298,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   {
     id: "catalog-activates-early",
     tests: ["tests/unit/catalog/bootstrap_test.ts"],
-    hazard,
+    hazard: "–",
     what: "a group becomes active before all its initial members have data",
     patches: [{
       find: `members.every(({ matchIndex })`,
@@ -308,7 +307,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-keeps-removed-members",
-    hazard: "§4.1",
+    hazard: "–",
     what: "groups keep the members that the catalog has removed",
     patches: [{
       find: `to.removed.includes(id)`,
@@ -317,7 +316,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-witness-runs-no-groups",
-    hazard: "§4.1",
+    hazard: "–",
     what: "a witness does not start the named groups",
     tests: ["tests/unit/catalog/members_test.ts"],
     patches: [{
@@ -328,7 +327,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-witness-follows-stale-lists",
-    hazard: "§4.1",
+    hazard: "–",
     what: "a witness returns to an older list",
     tests: ["tests/unit/catalog/witness_list_test.ts"],
     patches: [{
@@ -338,7 +337,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-waits-for-a-lost-voter",
-    hazard: "§4.1",
+    hazard: "H81",
     what: "a change waits for a new voter that never returns",
     tests: ["tests/unit/catalog/members_test.ts"],
     patches: [{
@@ -348,7 +347,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-shrinks-early",
-    hazard: "§4.1",
+    hazard: "H86",
     what: "a group drops its old voters before it has new ones",
     tests: ["tests/unit/catalog/members_test.ts"],
     patches: [{
@@ -358,7 +357,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-follows-old-members",
-    hazard: "§4.1",
+    hazard: "–",
     what: "a host that lags gives its groups old members",
     patches: [{
       find: `return ready && own?.address`,
@@ -367,7 +366,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-removal-does-not-wait",
-    hazard: "§4.1",
+    hazard: "–",
     what: "`untilRemoved` resolves while a group needs a removed host",
     patches: [{
       find: `if (!isCurrent || hasRemoved(members)) return true;`,
@@ -376,7 +375,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-removal-unconfirmed",
-    hazard: "H78",
+    hazard: "H79",
     what:
       "`untilRemoved` resolves before a group's quorum knows of the removal",
     tests: ["tests/unit/catalog/members_test.ts"],
@@ -399,7 +398,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   {
     id: "catalog-promotes-without-fence",
     tests: RESTORE_TESTS,
-    hazard: "§6.4",
+    hazard: "–",
     what: "a replaced group still accepts writes",
     patches: [{
       find: `await old.fence();`,
@@ -409,7 +408,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   {
     id: "catalog-accepts-a-minority",
     tests: RESTORE_TESTS,
-    hazard: "§6.4",
+    hazard: "–",
     what: "a restore succeeds before a majority has the data",
     patches: [{
       find: `usable.length <= voters.length / 2`,
@@ -419,7 +418,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   {
     id: "catalog-snapshot-omits-fence",
     tests: RESTORE_TESTS,
-    hazard: "§6.4",
+    hazard: "–",
     what: "a member that restarts forgets a final backup",
     patches: [{
       find: `fence: this.#fence,`,
@@ -429,7 +428,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   {
     id: "catalog-announces-an-empty-member",
     tests: RESTORE_TESTS,
-    hazard: "§6.4",
+    hazard: "–",
     what: "a program gets a restored group before its data",
     patches: [{
       find: ` || this.#isLoading(entry)`,
@@ -439,7 +438,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   {
     id: "catalog-starts-a-partial-draft",
     tests: RESTORE_TESTS,
-    hazard: "§6.4",
+    hazard: "–",
     what: "a builder starts a draft whose data is incomplete",
     patches: [{
       find: `isCurrent && entry.builder !== catalog.id`,
@@ -449,7 +448,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   {
     id: "catalog-repeats-revisions",
     tests: RESTORE_TESTS,
-    hazard: "§6.4",
+    hazard: "–",
     what: "two restores of one backup repeat terms and revisions",
     patches: [{
       find: `known + SPARE_TERMS`,
@@ -458,8 +457,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-restores-twice",
+    hazard: "H102",
     tests: RESTORE_TESTS,
-    hazard: "§6.4",
     what: "a retried restore discards the writes since the first",
     patches: [{
       find: `if (receipt !== undefined) return`,
@@ -469,7 +468,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   {
     id: "catalog-deletion-spares-a-draft",
     tests: RESTORE_TESTS,
-    hazard: "§6.4",
+    hazard: "–",
     what: "a group appears after its name was deleted",
     patches: [{
       find: `drop(draftOf(name)),`,
@@ -479,7 +478,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   {
     id: "catalog-keeps-a-reservation",
     tests: RESTORE_TESTS,
-    hazard: "§6.4",
+    hazard: "–",
     what: "a canceled restore blocks its name forever",
     patches: [{
       find: `ifUnchanged({ name, revision: draft.created }, [drop(name)]),`,

@@ -3,15 +3,16 @@
  *
  * @module
  */
-import type { Mutant } from "../mutant.ts";
+import type { Bug, Mutant } from "../mutant.ts";
 
 const DECISION = "src/host/startup/discovery/decision.ts";
 const RESPONSES = "src/host/startup/discovery/responses.ts";
 const SEARCH = "src/host/startup/discovery/search.ts";
 
-const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
+const BUGS: readonly Bug[] = [
   {
     id: "bootstrap-ignores-silent-hosts",
+    hazard: "H80",
     what: "a host bootstraps although an initial member does not respond",
     patches: [{
       find: `if (finding.type !== "empty") return [describe(finding)];`,
@@ -20,6 +21,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
   },
   {
     id: "bootstrap-ignores-other-lists",
+    hazard: "H87",
     what: "a host bootstraps with hosts that list other members",
     patches: [{
       find: `if (isSame(numberedByAddress(finding.members), own)) return [];`,
@@ -28,6 +30,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
   },
   {
     id: "bootstrap-numbers-unsorted",
+    hazard: "H87",
     what: "the initial ids depend on the order of the list",
     patches: [{
       file: "src/host/initial_members.ts",
@@ -37,6 +40,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
   },
   {
     id: "bootstrap-ignores-explicit-ids",
+    hazard: "H87",
     what:
       "a host keeps its own numbers although another host has the option `id`",
     patches: [{
@@ -46,6 +50,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
   },
   {
     id: "bootstrap-with-fewer-hosts",
+    hazard: "H87",
     what: "fewer hosts than `expect` bootstrap a group",
     patches: [{
       find: `found.size === seeds.expect`,
@@ -54,6 +59,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
   },
   {
     id: "bootstrap-with-more-hosts",
+    hazard: "H87",
     what: "more hosts than `expect` bootstrap a group",
     patches: [{
       find: `found.size === seeds.expect`,
@@ -62,6 +68,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
   },
   {
     id: "bootstrap-despite-join",
+    hazard: "H87",
     what: "a host with the option `join` bootstraps a group",
     patches: [{
       file: SEARCH,
@@ -71,6 +78,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
   },
   {
     id: "search-forgets-group",
+    hazard: "H80",
     what: "a host that has seen a committed entry offers to bootstrap again",
     patches: [{
       find: `this.#hasCommitted ? this.#known : undefined`,
@@ -96,6 +104,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
   },
   {
     id: "search-chooses-a-cluster",
+    hazard: "H87",
     what: "a host joins one of two clusters that it finds",
     patches: [{
       find: `  if (other !== undefined) {
@@ -114,6 +123,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
   },
   {
     id: "probe-hides-uncommitted",
+    hazard: "H80",
     what: "a member claims to be empty until it knows of a commit",
     patches: [{
       find: `if (lastIndex === 0)`,
@@ -122,6 +132,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
   },
   {
     id: "join-ignores-version",
+    hazard: "H90",
     what: "a leader accepts a delayed request to join",
     patches: [{
       find: `  const { storageId, version } = applicant;`,
@@ -148,6 +159,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
   },
   {
     id: "join-registers-nothing",
+    hazard: "H80",
     what: "a leader hands out an id without registering the storage",
     patches: [{
       file: RESPONSES,
@@ -157,6 +169,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
   },
   {
     id: "join-retry-of-any-disk",
+    hazard: "H80",
     what: "an empty disk gets the id of a non-voter that had another disk",
     patches: [{
       find: `owner === storageId &&`,
@@ -165,6 +178,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
   },
   {
     id: "join-retry-of-voter",
+    hazard: "H80",
     what: "a voter that has lost its log but not its storage keeps its id",
     patches: [{
       find: ` && !conf.voters.includes(old.id)`,
@@ -181,6 +195,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
   },
   {
     id: "join-takes-any-unregistered-id",
+    hazard: "H80",
     what:
       "an empty disk gets the id of a voter whose disk is not registered yet",
     patches: [{
@@ -190,6 +205,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
   },
   {
     id: "join-takes-acknowledged-id",
+    hazard: "H80",
     what:
       "an empty disk gets the id of a staging member that has acknowledged entries",
     patches: [{
@@ -223,6 +239,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
   },
   {
     id: "join-forgets-role",
+    hazard: "H89",
     what: "a learner or a witness returns as a voter",
     patches: [{
       find: `old.role === "voter" ? "staging" : old.role`,
@@ -257,6 +274,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
   },
   {
     id: "voter-follows-dns",
+    hazard: "H87",
     what: "a member that has voted starts again with other initial members",
     patches: [{
       find: `term > 0 || members.length === 0`,
@@ -308,8 +326,8 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
 
 /** All mutants of this file. */
 export const DISCOVERY_BUGS: readonly Mutant[] = BUGS.map((bug) => ({
+  hazard: "–",
   ...bug,
-  hazard: "H80",
   scenario: "discovery",
   tests: ["tests/unit/host/startup/discovery_test.ts"],
 }));

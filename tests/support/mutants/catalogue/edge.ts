@@ -21,7 +21,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
   },
   {
     id: "edge-forgets-unknown-outcome",
-    hazard: "§6.3",
+    hazard: "H104",
     what: "a refused retry hides an attempt that may have committed",
     tests: ["tests/unit/durable_object/worker_test.ts"],
     patches: [{
@@ -31,7 +31,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
   },
   {
     id: "edge-sets-no-alarm",
-    hazard: "H107",
+    hazard: "–",
     what: "an object hibernates without an alarm for its timers",
     patches: [{
       find: `isLate || isEarly`,
@@ -40,7 +40,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
   },
   {
     id: "edge-hibernates-during-a-task",
-    hazard: "H107",
+    hazard: "–",
     what: "an object hibernates although one of its tasks is running",
     tests: ["tests/unit/durable_object/simulation_test.ts"],
     patches: [{
@@ -50,7 +50,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
   },
   {
     id: "edge-keeps-its-alarm",
-    hazard: "H107",
+    hazard: "–",
     what: "an object keeps waking although its machine has no work",
     patches: [{
       find: `isLate || isEarly && !isProvisional`,
@@ -80,7 +80,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
   },
   {
     id: "rpc-feed-forgets-its-start",
-    hazard: "§6.4",
+    hazard: "–",
     what: "a feed that fails before its first event skips events",
     tests: ["tests/integration/rpc/rpc_test.ts"],
     patches: [{
@@ -150,7 +150,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
   },
   {
     id: "rpc-renews-anchor",
-    hazard: "H104",
+    hazard: "H102",
     what: "a late copy of a forgotten call runs again",
     tests: SIMULATED,
     patches: [{
@@ -337,7 +337,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
   },
   {
     id: "rpc-refuses-key-unseen",
-    hazard: "§6.3",
+    hazard: "H104",
     what: "a retry fails with notAppended although its key has a result",
     tests: ["tests/integration/rpc/shared_requests_test.ts"],
     patches: [{

@@ -15,7 +15,7 @@ const tests = ["tests/unit/host/context/executor_test.ts"];
 export const EFFECTS: readonly Mutant[] = [
   {
     id: "fork-before-the-log-is-applied",
-    hazard: "§3.5",
+    hazard: "–",
     what: "a leader forks a machine that is missing entries of its log",
     tests: bankTests,
     patches: [{
@@ -26,7 +26,7 @@ export const EFFECTS: readonly Mutant[] = [
   },
   {
     id: "fork-of-an-earlier-term",
-    hazard: "§3.5",
+    hazard: "–",
     what: "a leader uses the fork of an earlier leadership",
     tests: bankTests,
     patches: [{
@@ -36,7 +36,7 @@ export const EFFECTS: readonly Mutant[] = [
   },
   {
     id: "fork-kept-after-a-refusal",
-    hazard: "§3.5",
+    hazard: "–",
     what: "a fork keeps effects that the core has not appended",
     tests: bankTests,
     patches: [{
@@ -46,7 +46,7 @@ export const EFFECTS: readonly Mutant[] = [
   },
   {
     id: "paused-chunk-kept-after-another-entry",
-    hazard: "§3.5",
+    hazard: "–",
     what: "a leader appends effects at other indexes than their handlers saw",
     tests: slowTests,
     patches: [{
@@ -56,7 +56,7 @@ export const EFFECTS: readonly Mutant[] = [
   },
   {
     id: "requests-without-slices",
-    hazard: "§3.4",
+    hazard: "H110",
     what: "a leader sends no heartbeat until it has executed a whole chunk",
     tests: slowTests,
     patches: [{
@@ -66,7 +66,7 @@ export const EFFECTS: readonly Mutant[] = [
   },
   {
     id: "fork-kept-after-an-error",
-    hazard: "§3.5",
+    hazard: "–",
     what: "a fork keeps the writes of a request that failed halfway",
     tests,
     patches: [{
@@ -77,7 +77,7 @@ export const EFFECTS: readonly Mutant[] = [
   },
   {
     id: "sessions-not-forked",
-    hazard: "H103",
+    hazard: "H102",
     what: "a leader does not record the requests that it executes",
     tests: bankTests,
     patches: [{
@@ -88,7 +88,7 @@ export const EFFECTS: readonly Mutant[] = [
   },
   {
     id: "forked-sessions-miss-a-clear",
-    hazard: "H103",
+    hazard: "H102",
     what: "a leader executes the requests of a cleared client",
     tests,
     patches: [{
@@ -121,7 +121,7 @@ export class Proposals`,
   },
   {
     id: "rebase-loses-an-effect",
-    hazard: "§3.5",
+    hazard: "–",
     what:
       "a fork that starts again from the store forgets its oldest pending effect",
     tests: bankTests,
@@ -132,7 +132,7 @@ export class Proposals`,
   },
   {
     id: "postponed-timer-not-deleted",
-    hazard: "§3.5",
+    hazard: "–",
     what: "a timer that has failed once stays in the state after it has fired",
     tests: bankTests,
     patches: [{
@@ -173,7 +173,7 @@ export class Proposals`,
   },
   {
     id: "migrated-row-migrated-again",
-    hazard: "§3.5",
+    hazard: "–",
     what: "a row that the new version has written is converted once more",
     tests: bankTests,
     patches: [{
@@ -193,7 +193,7 @@ export class Proposals`,
   },
   {
     id: "version-raised-despite-an-older-voter",
-    hazard: "§3.10",
+    hazard: "–",
     what: "a newer leader executes requests while an older voter is alive",
     tests: upgradeTests,
     patches: [{
@@ -203,7 +203,7 @@ export class Proposals`,
   },
   {
     id: "version-raised-before-all-are-heard",
-    hazard: "§3.10",
+    hazard: "–",
     what: "a new leader takes a voter that has not responded yet for gone",
     tests: upgradeTests,
     patches: [{
@@ -223,7 +223,7 @@ export class Proposals`,
   },
   {
     id: "outdated-member-answers",
-    hazard: "§6.4",
+    hazard: "–",
     what: "a read that waited for an upgrade is answered by the older release",
     tests: upgradeTests,
     patches: [{

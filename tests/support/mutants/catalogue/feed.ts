@@ -11,7 +11,7 @@ const tests = ["tests/unit/host/feed/feed_test.ts"];
 export const FEED_BUGS: readonly Mutant[] = [
   {
     id: "feed-hides-a-snapshot",
-    hazard: "§5.1",
+    hazard: "–",
     what: "a reader continues after a snapshot has skipped events",
     tests,
     patches: [{
@@ -21,7 +21,7 @@ export const FEED_BUGS: readonly Mutant[] = [
   },
   {
     id: "feed-repeats-a-retry",
-    hazard: "§6.3",
+    hazard: "H102",
     what: "the retry of a session's command has events again",
     tests,
     patches: [{
@@ -34,7 +34,7 @@ export const FEED_BUGS: readonly Mutant[] = [
   },
   {
     id: "feed-resumes-at-the-entry",
-    hazard: "§6.3",
+    hazard: "–",
     what: "a cursor within an entry repeats the entry's earlier events",
     tests,
     patches: [{
@@ -44,7 +44,7 @@ export const FEED_BUGS: readonly Mutant[] = [
   },
   {
     id: "feed-resumes-by-index",
-    hazard: "§6.3",
+    hazard: "–",
     what: "a cursor within an entry skips the entry's later events",
     tests,
     patches: [{
@@ -64,7 +64,7 @@ export const FEED_BUGS: readonly Mutant[] = [
   },
   {
     id: "feed-drops-delayed-readers",
-    hazard: "H110",
+    hazard: "–",
     what: "a reader loses the events that arrive while it waits for its turn",
     tests: ["tests/integration/rpc/feeds_test.ts"],
     patches: [{
@@ -74,7 +74,7 @@ export const FEED_BUGS: readonly Mutant[] = [
   },
   {
     id: "feed-pings-within-an-event",
-    hazard: "H110",
+    hazard: "–",
     what: "a ping damages an event that is sent in several chunks",
     tests: ["tests/integration/rpc/feeds_test.ts"],
     patches: [{
@@ -84,7 +84,7 @@ export const FEED_BUGS: readonly Mutant[] = [
   },
   {
     id: "query-cursor-is-ahead",
-    hazard: "§6.3",
+    hazard: "–",
     what: "a watch after a query's cursor misses the next entry",
     tests,
     patches: [{
@@ -94,7 +94,7 @@ export const FEED_BUGS: readonly Mutant[] = [
   },
   {
     id: "feed-accepts-foreign-cursor",
-    hazard: "§6.3",
+    hazard: "–",
     what: "a watch resumes from a cursor of another history",
     tests,
     patches: [{
@@ -104,7 +104,7 @@ export const FEED_BUGS: readonly Mutant[] = [
   },
   {
     id: "feed-misses-new-history",
-    hazard: "§6.3",
+    hazard: "–",
     what: "a watch from before a restore waits until the next event",
     tests: ["tests/integration/recovery/restore_test.ts"],
     patches: [{
@@ -114,7 +114,7 @@ export const FEED_BUGS: readonly Mutant[] = [
   },
   {
     id: "history-changes-with-leader",
-    hazard: "§6.3",
+    hazard: "–",
     what: "each leader replaces the history id",
     tests,
     patches: [{
@@ -124,7 +124,7 @@ export const FEED_BUGS: readonly Mutant[] = [
   },
   {
     id: "snapshot-loses-history",
-    hazard: "§6.3",
+    hazard: "–",
     what: "a member that starts from a snapshot takes another history id",
     tests,
     patches: [{
@@ -134,7 +134,7 @@ export const FEED_BUGS: readonly Mutant[] = [
   },
   {
     id: "restore-keeps-history",
-    hazard: "§6.3",
+    hazard: "–",
     what: "a restored group keeps the history id of its backup",
     tests: ["tests/integration/recovery/restore_test.ts"],
     patches: [{
@@ -144,7 +144,7 @@ export const FEED_BUGS: readonly Mutant[] = [
   },
   {
     id: "retention-ignores-history",
-    hazard: "§6.3",
+    hazard: "–",
     what: "a schedule deletes the backups of another history",
     tests: ["tests/integration/admin/scheduled_backups_test.ts"],
     patches: [{
@@ -154,7 +154,7 @@ export const FEED_BUGS: readonly Mutant[] = [
   },
   {
     id: "retention-ignores-schedule",
-    hazard: "§6.3",
+    hazard: "–",
     what: "a schedule deletes the backups of another schedule",
     tests: ["tests/integration/admin/scheduled_backups_test.ts"],
     patches: [{

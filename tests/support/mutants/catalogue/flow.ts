@@ -164,7 +164,7 @@ export const FLOW: readonly Mutant[] = [
   },
   {
     id: "load-of-wrong-range",
-    hazard: "H60",
+    hazard: "–",
     what: "a leader sends loaded entries that are not the follower's next ones",
     patches: [{
       find: `const isWanted = progress.nextIndex === load.from &&`,
@@ -173,7 +173,7 @@ export const FLOW: readonly Mutant[] = [
   },
   {
     id: "load-of-compacted-range",
-    hazard: "H60, H29",
+    hazard: "H29",
     what: "a leader sends loaded entries that were compacted in the meantime",
     tests: ["tests/unit/core/replication_test.ts"],
     patches: [{

@@ -89,7 +89,7 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "gathered-writes-lost",
-    hazard: "H61, H39",
+    hazard: "H39",
     what: "writes that wait for a running write are lost when it ends",
     tests: [
       "tests/unit/host/engine/write_pipeline_test.ts",

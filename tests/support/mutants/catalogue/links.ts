@@ -48,7 +48,7 @@ const HANDSHAKE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "call-for-another-host-accepted",
-    hazard: "H88",
+    hazard: "–",
     what: "a host accepts a connection that was meant for another address",
     tests: HOSTILE_TESTS,
     patches: [{
@@ -99,7 +99,7 @@ const HANDSHAKE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "newest-version-spoken",
-    hazard: "H06",
+    hazard: "–",
     what:
       "a host chooses a protocol version that the other host does not support",
     tests: ["tests/unit/transports/link/versions_test.ts"],
@@ -110,7 +110,7 @@ const HANDSHAKE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "later-version-accepted",
-    hazard: "H06",
+    hazard: "–",
     what: "a host accepts a newer host without a common protocol version",
     tests: HOSTILE_TESTS,
     patches: [{
@@ -125,7 +125,7 @@ const HANDSHAKE_MUTANTS: readonly Mutant[] = [
 const FRAME_MUTANTS: readonly Mutant[] = [
   {
     id: "appended-field-is-refused",
-    hazard: "H136",
+    hazard: "–",
     what: "a receiver refuses a message with a field of the next release",
     tests: WIRE_TESTS,
     patches: [{
@@ -145,7 +145,7 @@ const FRAME_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "frame-loses-its-beginning",
-    hazard: "H121",
+    hazard: "–",
     what: "a frame loses its first bytes when its buffer grows",
     tests: READER_TESTS,
     patches: [{
@@ -222,7 +222,7 @@ const FRAME_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "ordered-message-overtakes",
-    hazard: "H104",
+    hazard: "–",
     what: "a proposal uses the control connection, whose loss nobody reports",
     tests: ["tests/unit/transports/link/faults_test.ts"],
     patches: [{
@@ -232,7 +232,7 @@ const FRAME_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "first-frames-dropped",
-    hazard: "H104",
+    hazard: "–",
     what:
       "a link drops accepted frames while the host believes that the peer is up",
     tests: ["tests/unit/transports/link/faults_test.ts"],
@@ -243,7 +243,7 @@ const FRAME_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "dead-connection-kept",
-    hazard: "H33",
+    hazard: "H128",
     what: "a connection stays open although the peer acknowledges no pings",
     tests: HOSTILE_TESTS,
     patches: [{
@@ -344,7 +344,7 @@ const BULK_MUTANTS: readonly Mutant[] = [
 const RESOURCE_MUTANTS: readonly Mutant[] = [
   {
     id: "idle-link-closes-unconfirmed",
-    hazard: "H126",
+    hazard: "–",
     what: "an idle link takes any pong as the confirmation of its frames",
     tests: IDLE_TESTS,
     patches: [{
@@ -354,7 +354,7 @@ const RESOURCE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "idle-link-closes-undrained",
-    hazard: "H126",
+    hazard: "–",
     what: "an idle link closes although frames are in transit",
     tests: IDLE_TESTS,
     patches: [{
@@ -395,7 +395,7 @@ const RESOURCE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "losses-never-forgotten",
-    hazard: "H10",
+    hazard: "H33",
     what: "unrelated resets of a working link cause ever larger probes",
     tests: PROBE_TESTS,
     patches: [{
@@ -405,7 +405,7 @@ const RESOURCE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "idle-link-keeps-dialling",
-    hazard: "H126",
+    hazard: "–",
     what: "an idle link keeps dialling an unreachable peer",
     tests: IDLE_TESTS,
     patches: [{
@@ -415,7 +415,7 @@ const RESOURCE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "idle-link-gives-up-untried",
-    hazard: "H126",
+    hazard: "–",
     what: "an idle link drops its first frames without a report",
     tests: IDLE_TESTS,
     patches: [{
@@ -425,7 +425,7 @@ const RESOURCE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "idle-transport-keeps-sweeping",
-    hazard: "H126",
+    hazard: "–",
     what: "a transport without connections keeps a timer",
     tests: IDLE_TESTS,
     patches: [{
@@ -445,7 +445,7 @@ const RESOURCE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "websocket-credit-ignored",
-    hazard: "H132",
+    hazard: "H126",
     what: "a host sends more than its credit",
     tests: WINDOW_TESTS,
     patches: [{

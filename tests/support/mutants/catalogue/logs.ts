@@ -77,7 +77,7 @@ const FLUSH_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "refused-batch-half-kept",
-    hazard: "H61",
+    hazard: "–",
     what: "a rejected batch still changes the log bounds of some groups",
     tests: CONTRACT_TESTS,
     patches: [{
@@ -183,7 +183,7 @@ const OPENING_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "shutdown-marker-outlives-the-restart",
-    hazard: "H50",
+    hazard: "H47",
     what:
       "the log does not delete its clean-shutdown marker before the next write",
     tests: ["tests/unit/storage/wal/shutdown_marker_test.ts"],

@@ -186,7 +186,7 @@ const CHANGES: readonly Mutant[] = [
   },
   {
     id: "learners-without-heartbeats",
-    hazard: "H34",
+    hazard: "H31",
     what: "the leader sends no heartbeats to learners",
     patches: [{
       find: `if (id === raft.id) continue;

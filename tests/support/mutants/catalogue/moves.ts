@@ -4,12 +4,12 @@
  *
  * @module
  */
-import type { Mutant } from "../mutant.ts";
+import type { Bug, Mutant } from "../mutant.ts";
 
 const MOVE_TEST = "tests/integration/catalog/group_move_test.ts";
 const REPAIR_TEST = "tests/integration/recovery/repaired_tenants_test.ts";
 
-const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
+const BUGS: readonly Bug[] = [
   {
     id: "move-is-decided-twice",
     what: "a cancellation overwrites the arrival of a group",
@@ -89,6 +89,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
   },
   {
     id: "fence-forgets-the-sessions",
+    hazard: "H104",
     what: "a retry of an applied command is reported as notAppended",
     patches: [{
       find: `return isNew ? "notAppended" : "unknown";`,
@@ -97,6 +98,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
   },
   {
     id: "client-trusts-a-late-refusal",
+    hazard: "H104",
     what: "a command that a proxy has repeated is reported as notAppended",
     patches: [{
       find: `tookMs < MIN_FENCE_MS`,
@@ -109,7 +111,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "what">[] = [
 const TESTED_BUGS: readonly Mutant[] = [
   {
     id: "silence-means-lost",
-    hazard: "H80",
+    hazard: "–",
     what: "a move is canceled because its destination cannot be reached",
     tests: [MOVE_TEST],
     patches: [{
@@ -119,7 +121,7 @@ const TESTED_BUGS: readonly Mutant[] = [
   },
   {
     id: "force-trusts-any-cluster",
-    hazard: "H80",
+    hazard: "–",
     what: "a forced move ends on the word of the wrong cluster",
     tests: [MOVE_TEST],
     patches: [{
@@ -129,7 +131,7 @@ const TESTED_BUGS: readonly Mutant[] = [
   },
   {
     id: "repair-trusts-a-log-without-holes",
-    hazard: "H80",
+    hazard: "–",
     what: "a repair revives a tenant whose move was in the lost block",
     tests: [REPAIR_TEST],
     patches: [{
@@ -139,7 +141,7 @@ const TESTED_BUGS: readonly Mutant[] = [
   },
   {
     id: "repair-drops-an-earlier-fence",
-    hazard: "H80",
+    hazard: "–",
     what: "a second repair revives a tenant that the first one has fenced",
     tests: [REPAIR_TEST],
     patches: [{
@@ -152,7 +154,7 @@ const TESTED_BUGS: readonly Mutant[] = [
 /** All mutants of this file. */
 export const MOVE_BUGS: readonly Mutant[] = [
   ...BUGS.map((bug): Mutant => ({
-    hazard: "H80",
+    hazard: "–",
     scenario: "moves",
     tests: [],
     ...bug,

@@ -4,9 +4,9 @@
  *
  * @module
  */
-import type { Mutant } from "../mutant.ts";
+import type { Bug, Mutant } from "../mutant.ts";
 
-const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
+const BUGS: readonly Bug[] = [
   {
     id: "replay-deletes-a-draft",
     what:
@@ -60,6 +60,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
   },
   {
     id: "recovery-reuses-a-number",
+    hazard: "H87",
     // The scenario rarely cuts a log before the skip of an earlier recovery.
     tests: ["tests/integration/cli/named_groups_test.ts"],
     what:
@@ -93,6 +94,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
   },
   {
     id: "force-trusts-a-removed-witness",
+    hazard: "H89",
     // The scenario rarely picks a removed witness as the best survivor.
     tests: ["tests/integration/recovery/survivors_test.ts"],
     what: "a forced group starts from the empty snapshot of a former witness",
@@ -113,6 +115,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
   },
   {
     id: "catalog-reuses-a-member-id",
+    hazard: "H80",
     what: "a forced catalog gives a new host an id that a named group refuses",
     // The scenario rarely loses a host's addition in the catalog alone.
     tests: ["tests/integration/cli/named_groups_test.ts"],
@@ -218,6 +221,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
   },
   {
     id: "creation-keeps-a-lost-number",
+    hazard: "H87",
     what: "a creation that began before a recovery reuses a group number",
     patches: [{
       find: `command && this.entries.predatesRecovery(entry)`,
@@ -253,7 +257,7 @@ const BUGS: readonly Pick<Mutant, "id" | "patches" | "tests" | "what">[] = [
 
 /** All mutants of this file. */
 export const PAIR_BUGS: readonly Mutant[] = BUGS.map((bug) => ({
-  hazard: "H80",
+  hazard: "–",
   scenario: "moves",
   tests: [],
   ...bug,

@@ -10,7 +10,7 @@ import type { Mutant } from "../mutant.ts";
 export const WITNESS_MUTANTS: readonly Mutant[] = [
   {
     id: "witness-role-not-in-cluster-id",
-    hazard: "H89",
+    hazard: "H87, H89",
     what: "lists that disagree on a witness bootstrap together",
     tests: ["tests/unit/host/startup/initial_witness_test.ts"],
     patches: [{
@@ -70,7 +70,7 @@ export const WITNESS_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "idle-trusts-old-version",
-    hazard: "H107",
+    hazard: "–",
     what: "a leader trusts the version of a silent member",
     tests: ["tests/unit/host/member/command_versions_test.ts"],
     patches: [{
@@ -100,7 +100,7 @@ export const WITNESS_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "idle-probes-witness",
-    hazard: "H107",
+    hazard: "–",
     what: "whileLeading keeps a witness from hibernating",
     tests: ["tests/unit/host/peers/idle_links_test.ts"],
     patches: [{
@@ -111,7 +111,7 @@ export const WITNESS_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "idle-balance-keeps-timer",
-    hazard: "H107",
+    hazard: "–",
     what: "a host with one group keeps a timer after a peer has returned",
     tests: ["tests/unit/host/peers/idle_links_test.ts"],
     patches: [{
