@@ -9,7 +9,7 @@ import { LocalGroup } from "../host/local_group.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { type GroupManager, LocalHost } from "../host/raft_host.ts";
 import { isObject } from "../util/is_object.ts";
-import type { Entries } from "./list/entries.ts";
+import type { Entries } from "./list/view.ts";
 import type { MoveSteps } from "./moves.ts";
 import type { Catalog } from "./types.ts";
 

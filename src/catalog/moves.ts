@@ -13,7 +13,6 @@ import * as z from "zod/mini";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { internalsOf } from "../contracts/machine_internals.ts";
 import { LOST_PLAN } from "../host/health/problems.ts";
-import { LocalGroup } from "../host/local_group.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { noop } from "../util/tasks.ts";
 import {
@@ -23,14 +22,11 @@ import {
   runStep,
 } from "./calls/call_steps.ts";
 import { checkRoom } from "./restore/draft_builder.ts";
+import { beginMove, cancelMove, decision, finishMove } from "./list/changes.ts";
 import {
   type ActiveEntry,
-  beginMove,
-  cancelMove,
   type CatalogEntry,
-  decision,
   draftOf,
-  finishMove,
   groupOf,
   MOVE_PLAN,
   moveOf,
@@ -115,13 +111,13 @@ interface CatalogCalls extends Pick<MoveSteps, "create"> {
   readonly beginCall: (name: string) => CatalogWait;
 }
 
-export class Moves<C, R, Q, A, E, M> implements MoveSteps {
+export class Moves implements MoveSteps {
   readonly #calls: CatalogCalls;
-  readonly #groups: LocalGroups<C, R, Q, A, E, M>;
+  readonly #groups: LocalGroups;
   readonly #steps: CallSteps;
 
   constructor(
-    groups: LocalGroups<C, R, Q, A, E, M>,
+    groups: LocalGroups,
     steps: CallSteps,
     calls: CatalogCalls,
   ) {
@@ -371,7 +367,7 @@ export class Moves<C, R, Q, A, E, M> implements MoveSteps {
       () => find() || hasEnded() ? null : "this host has not started it yet",
     );
     const member = find();
-    if (member instanceof LocalGroup) return member;
+    if (member !== undefined) return member;
     throw refusal(wait, "another call has deleted, replaced or moved it");
   }
 

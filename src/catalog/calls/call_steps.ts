@@ -17,13 +17,13 @@ import type {
 } from "../../machines/kv/types.ts";
 import { sleep } from "../../util/timers.ts";
 import type { QueuedCall } from "./change_queue.ts";
-import {
-  type CatalogEntry,
-  type CatalogReceipt,
-  type Entries,
-  type KeyedCall,
-  once,
+import { once } from "../list/changes.ts";
+import type {
+  CatalogEntry,
+  CatalogReceipt,
+  KeyedCall,
 } from "../list/entries.ts";
+import type { Entries } from "../list/view.ts";
 import { describeMove } from "../list/pending.ts";
 import type { CatalogChangeOptions } from "../types.ts";
 

@@ -12,7 +12,8 @@ import type { MemberId } from "../../core/types.ts";
 import { witnessesIn } from "../../host/initial_members.ts";
 import type { InitialMember } from "../../host/options.ts";
 import type { KvCommand } from "../../machines/kv/types.ts";
-import { activation, attempt, type CatalogEntry } from "../list/entries.ts";
+import { activation, attempt } from "../list/changes.ts";
+import type { CatalogEntry } from "../list/entries.ts";
 import { hasVote } from "./group_members.ts";
 
 /** Milliseconds of silence after which a member counts as down. */

@@ -5,18 +5,13 @@
  * @module
  */
 import type { GroupId } from "../../core/types.ts";
-import { LocalGroup } from "../../host/local_group.ts";
+import type { LocalGroup } from "../../host/local_group.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
 import type { LocalHost } from "../../host/raft_host.ts";
 import type { KvCommand } from "../../machines/kv/types.ts";
 import { noop } from "../../util/tasks.ts";
-import {
-  cancellation,
-  type CatalogEntry,
-  type Draft,
-  isEnding,
-  promotion,
-} from "../list/entries.ts";
+import { cancellation, promotion } from "../list/changes.ts";
+import { type CatalogEntry, type Draft, isEnding } from "../list/entries.ts";
 
 /** Asks a host whether the call that builds a draft is still running there. */
 export const BUILDING = "balsa.catalog.building";
@@ -45,7 +40,7 @@ export class Drafts {
   async nextStep(
     draft: Draft,
     target: CatalogEntry | undefined,
-    findMember: (entry: CatalogEntry) => unknown,
+    findMember: (entry: CatalogEntry) => LocalGroup | undefined,
   ): Promise<KvCommand | undefined> {
     // The deletion of the name removes the draft too.
     if (isEnding(target)) return undefined;
@@ -56,7 +51,7 @@ export class Drafts {
     }
     if (target?.stage === "active") {
       const [old, next] = [findMember(target), findMember(draft)];
-      if (!(old instanceof LocalGroup && next instanceof LocalGroup)) return;
+      if (old === undefined || next === undefined) return;
       // The old group keeps serving while its successor has no quorum.
       await next.barrier();
       await old.fence();

@@ -14,10 +14,10 @@ import type { ExtendedMachine } from "../../contracts/state_machine.ts";
 import type { GroupId, MemberAddress } from "../../core/types.ts";
 import { accessOf } from "../../host/access.ts";
 import { GUARDED_BOOTSTRAP } from "../../host/initial_members.ts";
-import { LocalGroup } from "../../host/local_group.ts";
+import type { LocalGroup } from "../../host/local_group.ts";
 import { ANY_RESERVED_KEY } from "../../machines/kv/key_order.ts";
 import type { WaitOptions } from "../../host/options.ts";
-import type { AnyGroup, GroupFor } from "../../host/raft_group.ts";
+import type { AnyGroup } from "../../host/raft_group.ts";
 import type { LocalHost } from "../../host/raft_host.ts";
 import type { KvMachine } from "../../machines/kv/machine.ts";
 import type { KvCommand } from "../../machines/kv/types.ts";
@@ -28,12 +28,11 @@ import { sleep } from "../../util/timers.ts";
 import { Backlog } from "./backlog.ts";
 import { campaignsFirst, hasBootstrapped, nextStep } from "./bootstrap.ts";
 import { Drafts } from "./drafts.ts";
+import { lateRescue, removal, withdrawal } from "../list/changes.ts";
 import {
   type ActiveEntry,
-  ANY_QUERY,
   type CatalogEntry,
   draftOf,
-  Entries,
   groupOf,
   isDraft,
   isFinal,
@@ -44,9 +43,8 @@ import {
   numberOf,
   ownerOf,
   publicName,
-  removal,
-  withdrawal,
 } from "../list/entries.ts";
+import { ANY_QUERY, Entries } from "../list/view.ts";
 import { type GroupStep, GroupSteps } from "./group_steps.ts";
 import { GroupMembers, isRemoved, type NamedMember } from "./group_members.ts";
 import { describePending, describeUnclaimed } from "../list/pending.ts";
@@ -82,9 +80,9 @@ const POLL_MS = 50;
 /** Minimum pause between reconciliations, which batches changes. */
 const PAUSE_MS = 20;
 
-export interface LocalGroupsOptions<C, R, Q, A, E, M> extends
+export interface LocalGroupsOptions extends
   Pick<
-    CatalogOptions<C, R, Q, A, E, M>,
+    CatalogOptions<unknown, unknown, unknown, unknown>,
     "groupOptions" | "newMachine" | "onProblem" | "onStart"
   > {
   readonly host: LocalHost;
@@ -106,8 +104,7 @@ type Revive = (
 ) => Promise<unknown>;
 
 /** A member that this host has started. Its group may not be active yet. */
-interface Running<Member, Machine>
-  extends Omit<StartedGroup<Member, Machine>, "signal"> {
+interface Running extends Omit<StartedGroup<LocalGroup, unknown>, "signal"> {
   /** Set once `onStart` has announced the group to the application. */
   announced?: AbortController;
   /** Set once the group is active or unclaimed. */
@@ -122,7 +119,7 @@ interface ListedGroup {
 }
 
 /** The groups of the catalog on this host. */
-export class LocalGroups<C, R, Q, A, E, M> {
+export class LocalGroups {
   readonly entries: Entries;
   readonly drafts: Drafts;
   readonly #backlog: Backlog;
@@ -134,8 +131,8 @@ export class LocalGroups<C, R, Q, A, E, M> {
    * starts and deletions have begun.
    */
   #followed: Pick<Entries, "revision" | "version"> | undefined;
-  readonly options: LocalGroupsOptions<C, R, Q, A, E, M>;
-  readonly #running = new Map<GroupId, Running<GroupFor<C, R, Q, A, E>, M>>();
+  readonly options: LocalGroupsOptions;
+  readonly #running = new Map<GroupId, Running>();
   readonly #steps: GroupSteps;
   readonly #members: GroupMembers;
   readonly #startFailures: StartFailures;
@@ -176,7 +173,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
   >();
 
   /** Call {@linkcode run} to start the groups. */
-  constructor(options: LocalGroupsOptions<C, R, Q, A, E, M>, revive: Revive) {
+  constructor(options: LocalGroupsOptions, revive: Revive) {
     this.options = options;
     this.#revive = revive;
     this.#steps = new GroupSteps(options.host.clock, this.ended, (step) => {
@@ -240,12 +237,12 @@ export class LocalGroups<C, R, Q, A, E, M> {
   /** Returns this host's member of an entry's group, in whatever stage. */
   findMember(
     entry: CatalogEntry | undefined,
-  ): GroupFor<C, R, Q, A, E> | undefined {
+  ): LocalGroup | undefined {
     return this.#running.get(groupOf(entry) ?? 0)?.member;
   }
 
   /** Returns the member of an active group by its number. */
-  activeMemberAt(group: GroupId): GroupFor<C, R, Q, A, E> | undefined {
+  activeMemberAt(group: GroupId): LocalGroup | undefined {
     const running = this.#running.get(group);
     return running?.announced && running.member;
   }
@@ -391,7 +388,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
     }
   }
 
-  #stopWithCatalog(member: GroupFor<C, R, Q, A, E>): void {
+  #stopWithCatalog(member: LocalGroup): void {
     if (this.options.catalog.status().stopped?.code !== "stopped") return;
     member.stop().catch(noop);
   }
@@ -465,7 +462,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
   #stopUnlisted({ groups }: Overview): void {
     const listed = new Set(groups.map(({ group }) => group));
     for (const [group, { member }] of this.#running) {
-      if (listed.has(group) || !(member instanceof LocalGroup)) continue;
+      if (listed.has(group)) continue;
       // Discarding fails the streams, but would serve until open backups end.
       member.discard().catch(noop);
       member.stop().catch(noop);
@@ -639,7 +636,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
     announced?.abort();
     try {
       // Ignore a machine that fails to close, because its member has still stopped.
-      if (member instanceof LocalGroup) await member.discard().catch(noop);
+      await member?.discard().catch(noop);
       await this.options.host.destroyGroup(group, { wholeGroup: true });
       this.#undeleted.delete(group);
       this.#logDeletion(group);
@@ -682,7 +679,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
   /** @param machine Given for a draft, whose builder has already created it. */
   async startMember(
     { group, members, name }: ListedGroup,
-    machine?: ExtendedMachine<C, R, Q, A, E> & M,
+    machine?: ExtendedMachine<unknown, unknown, unknown, unknown, unknown>,
   ): Promise<void> {
     const { catalog, groupOptions, host, moved, newMachine } = this.options;
     // Never bootstrap an active group again: it would start empty.
@@ -697,11 +694,11 @@ export class LocalGroups<C, R, Q, A, E, M> {
       const member = await host.startQuiescingGroup({
         ...groupOptions?.(name),
         ...own,
-      });
+      }) as LocalGroup;
       this.#running.set(group, { name, member, machine });
       this.#unstarted.delete(group);
       if (this.ended.aborted) return this.#stopWithCatalog(member);
-      const isNew = members !== undefined && member instanceof LocalGroup;
+      const isNew = members !== undefined;
       if (isNew && campaignsFirst(member.status())) member.campaign();
     } finally {
       this.#starting.delete(group);
@@ -712,7 +709,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
   #isLoading(entry: CatalogEntry): boolean {
     const member = this.findMember(entry);
     return entry.stage === "active" && entry.isRestored === true &&
-      member instanceof LocalGroup && member.appliedIndex === 0;
+      member?.appliedIndex === 0;
   }
 
   /** Keeps a group's members in sync from now on, and calls `onStart` if it serves. */
@@ -779,7 +776,7 @@ export class LocalGroups<C, R, Q, A, E, M> {
   async #advanceMove(entry: ActiveEntry): Promise<boolean> {
     const { isCanceled, move, name } = entry;
     const member = this.findMember(entry);
-    if (!move || !(member instanceof LocalGroup)) return true;
+    if (!move || member === undefined) return true;
     await member.fence("move");
     if (!isCanceled || this.entries.all.has(draftOf(name))) return true;
     const isOngoing = () => this.entries.all.get(name) === entry;
@@ -798,9 +795,10 @@ export class LocalGroups<C, R, Q, A, E, M> {
     const absent = accessOf(catalog)?.core.absent ?? [];
     const status = { ...catalog.status(), absent };
     let command = nextStep(entry, status, member?.status(), failed);
-    const rescue = this.entries.lateRescue(entry, this.#stored);
-    if (rescue !== undefined) command = rescue;
-    else if (isDraft(entry)) {
+    const number = numberOf(entry) ?? 0;
+    if (this.#stored.has(number) && this.entries.isMissedByRecovery(entry)) {
+      command = lateRescue(entry, number);
+    } else if (isDraft(entry)) {
       // Stop if the draft has changed during the `await`. If it was promoted,
       // the code below would fence it as the old group.
       if (this.entries.all.get(entry.name) !== entry) return true;
@@ -818,12 +816,12 @@ export class LocalGroups<C, R, Q, A, E, M> {
     } else if (command && this.entries.predatesRecovery(entry)) {
       command = withdrawal(entry);
     } else if (entry.stage === "deleted") command = this.removalOf(entry);
-    else if (entry.stage === "deleting" && member instanceof LocalGroup) {
+    else if (entry.stage === "deleting" && member !== undefined) {
       // Only the group's own quorum can fence it. Its voters may differ from
       // the catalog's, and may be partitioned from them.
       await member.fence();
       command = this.removalOf(entry);
-    } else if (member instanceof LocalGroup && command !== undefined) {
+    } else if (member !== undefined && command !== undefined) {
       // Record the name before any write, so that a recovery can identify the
       // data without the catalog.
       if (hasBootstrapped(member.status())) await member.recordName(entry.name);

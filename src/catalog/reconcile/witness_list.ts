@@ -16,11 +16,11 @@ import type { LocalHost } from "../../host/raft_host.ts";
 import { sleep } from "../../util/timers.ts";
 import {
   type CatalogEntry,
-  type Entries,
   groupOf,
   INITIAL_MEMBERS,
   isDraft,
 } from "../list/entries.ts";
+import type { Entries } from "../list/view.ts";
 
 /** Asks a host for the changes of the list, or for a page of the whole list. */
 export const LIST = "balsa.catalog.list";

@@ -25,7 +25,8 @@ import { formatBytes } from "../../util/format_bytes.ts";
 import { noop } from "../../util/tasks.ts";
 import { SILENT_MS } from "../reconcile/bootstrap.ts";
 import { LOADED } from "../reconcile/drafts.ts";
-import { draftOf, holdsCatalog, type MovePlan } from "../list/entries.ts";
+import { draftOf, type MovePlan } from "../list/entries.ts";
+import { holdsCatalog } from "../list/view.ts";
 import { readNamedGroup } from "./group_backup.ts";
 import type {
   LocalGroups,
@@ -65,10 +66,10 @@ interface DraftRequest
   readonly move?: MovePlan | undefined;
 }
 
-export class DraftBuilder<C, R, Q, A, E, M> {
+export class DraftBuilder {
   /** The term in which the draft begins. Set by `load`. */
   firstTerm: Term = 0;
-  readonly #groups: LocalGroups<C, R, Q, A, E, M>;
+  readonly #groups: LocalGroups;
   readonly #request: DraftRequest;
   readonly #host: LocalHost;
   readonly #startedAt: number;
@@ -84,7 +85,7 @@ export class DraftBuilder<C, R, Q, A, E, M> {
   readonly #askedAt = new Map<number, number>();
 
   constructor(
-    groups: LocalGroups<C, R, Q, A, E, M>,
+    groups: LocalGroups,
     request: DraftRequest,
   ) {
     this.#groups = groups;
@@ -353,7 +354,7 @@ export class DraftBuilder<C, R, Q, A, E, M> {
 /** @throws {RaftError} Unless a state fits beside the `usedBytes` of other groups. */
 export function checkRoom(
   { groupOptions, host }: Pick<
-    LocalGroupsOptions<never, never, never, never, never, never>,
+    LocalGroupsOptions,
     "groupOptions" | "host"
   >,
   { bytes, name, usedBytes }: {

@@ -14,7 +14,8 @@ import { readSessions } from "../../rsm/session_snapshot.ts";
 import type { Clock } from "../../util/clock.ts";
 import { isObject } from "../../util/is_object.ts";
 import { noop } from "../../util/tasks.ts";
-import { CATALOG_GROUP, Entries, isPermanent } from "../list/entries.ts";
+import { CATALOG_GROUP, isPermanent } from "../list/entries.ts";
+import { Entries } from "../list/view.ts";
 
 type Backup = GroupBackup | AsyncIterable<Uint8Array>;
 

@@ -9,7 +9,6 @@
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import type { GroupId } from "../../core/types.ts";
 import { scaleToElections } from "../../host/access.ts";
-import type { AnyGroup } from "../../host/raft_group.ts";
 import {
   type CallSteps,
   type CatalogWait,
@@ -19,12 +18,11 @@ import {
   runStep,
 } from "../calls/call_steps.ts";
 import { DraftBuilder } from "./draft_builder.ts";
+import { acceptance, drafting, nextRevision } from "../list/changes.ts";
 import {
-  acceptance,
   type CatalogEntry,
   type CatalogReceipt,
   type Draft,
-  drafting,
   draftOf,
   groupOf,
   isEnding,
@@ -32,7 +30,6 @@ import {
   type KeyedCall,
   moveOf,
   type MovePlan,
-  nextRevision,
 } from "../list/entries.ts";
 import type { BackupStream } from "./group_backup.ts";
 import type { LocalGroups } from "../reconcile/local_groups.ts";
@@ -56,15 +53,15 @@ interface RestoreCall {
   readonly wait: CatalogWait;
 }
 
-export class GroupRestore<C, R, Q, A, E, M> {
-  readonly #groups: LocalGroups<C, R, Q, A, E, M>;
+export class GroupRestore {
+  readonly #groups: LocalGroups;
   readonly #steps: CallSteps;
   readonly #call: RestoreCall;
   readonly #keyed: KeyedCall | undefined;
   #wait: CatalogWait;
 
   constructor(
-    groups: LocalGroups<C, R, Q, A, E, M>,
+    groups: LocalGroups,
     steps: CallSteps,
     call: RestoreCall,
   ) {
@@ -185,7 +182,7 @@ export class GroupRestore<C, R, Q, A, E, M> {
         scaleToElections(CONFIRM_MS, this.#groups.findMember(old) ?? catalog),
     );
     const wait = { ...this.#wait, deadline };
-    const find = (): AnyGroup | undefined => this.#groups.findMember(old);
+    const find = () => this.#groups.findMember(old);
     await this.#steps.until(
       wait,
       () =>

@@ -4,18 +4,18 @@
  *
  * @module
  */
+import { rescue } from "../../catalog/list/changes.ts";
 import {
   CATALOG_GROUP,
   type CatalogEntry,
-  Entries,
   isEnding,
   isFinal,
   isPermanent,
   ISSUED_ABOVE,
   numberOf,
   ownerOf,
-  rescue,
 } from "../../catalog/list/entries.ts";
+import { Entries } from "../../catalog/list/view.ts";
 import { readFirstGroup } from "../../codec/backup_set.ts";
 import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
 import { SnapshotFrameReader } from "../../codec/snapshot_frames.ts";

@@ -3,7 +3,7 @@ import { assert, assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
 import { adminApp } from "@balsa/raft/admin";
 import { KvMachine } from "@balsa/raft/machines/kv";
-import { Entries } from "../../../src/catalog/list/entries.ts";
+import { Entries } from "../../../src/catalog/list/view.ts";
 import { readBackup } from "../../../src/codec/backup_set.ts";
 import { readMachineBytes } from "../../../src/recovery/restore/restore.ts";
 import { TOKEN } from "../../support/admin/cluster.ts";

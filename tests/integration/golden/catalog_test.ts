@@ -15,7 +15,8 @@ import {
 import { defineMachine, type RaftHost } from "@balsa/raft";
 import { startCatalog } from "@balsa/raft/catalog";
 import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
-import * as commands from "../../../src/catalog/list/entries.ts";
+import * as commands from "../../../src/catalog/list/changes.ts";
+import { Entries } from "../../../src/catalog/list/view.ts";
 import { decodeCbor, encodeCbor } from "../../../src/codec/cbor.ts";
 import { toHex } from "../../../src/util/bytes.ts";
 import { withPeer } from "../../support/golden/peer.ts";
@@ -40,7 +41,7 @@ const { members } = MEMBER;
 async function startList(host: RaftHost) {
   const machine = new KvMachine();
   const group = await host.startGroup({ ...MEMBER, group: 1, machine });
-  const entries = new commands.Entries(machine);
+  const entries = new Entries(machine);
   return {
     entries,
     entry: (name = "a") => present(entries.all.get(name)) as never,
@@ -199,7 +200,7 @@ describe("A catalog has the keys and values of 0.1.0", () => {
       ) {
         const value = encodeCbor(fate);
         await group.propose({ type: "put", key: `${PREFIX}fates/7`, value });
-        assertEquals(new commands.Entries(machine).fateOf(7), fate);
+        assertEquals(new Entries(machine).fateOf(7), fate);
       }
     }));
 

@@ -231,7 +231,9 @@ const upwardImports: readonly string[] = [
   "mod.ts -> src/machines/define/store/keys.ts",
   "mod.ts -> src/machines/define/types.ts",
   // The tools would otherwise show tenants as numbers.
+  "src/recovery/groups/group_names.ts -> src/catalog/list/changes.ts",
   "src/recovery/groups/group_names.ts -> src/catalog/list/entries.ts",
+  "src/recovery/groups/group_names.ts -> src/catalog/list/view.ts",
   "src/recovery/groups/group_names.ts -> src/machines/kv/machine.ts",
   // A dump would otherwise show the effects of a defined machine as bytes.
   "src/recovery/inspect/dump.ts -> src/machines/define/describe_effect.ts",

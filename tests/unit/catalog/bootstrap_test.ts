@@ -4,7 +4,7 @@ import { it } from "node:test";
 import type { GroupStatus, MemberStatus } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { nextStep } from "../../../src/catalog/reconcile/bootstrap.ts";
-import { activation, attempt } from "../../../src/catalog/list/entries.ts";
+import { activation, attempt } from "../../../src/catalog/list/changes.ts";
 import { sleep, until } from "../../support/waiting.ts";
 import {
   addressOf,

@@ -8,7 +8,8 @@ import {
 import { describe, it } from "node:test";
 import { type CommittedCommand, RaftError } from "@balsa/raft";
 import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
-import { Entries, once } from "../../../src/catalog/list/entries.ts";
+import { once } from "../../../src/catalog/list/changes.ts";
+import { Entries } from "../../../src/catalog/list/view.ts";
 import { reservedKey } from "../../../src/machines/kv/key_order.ts";
 import { sleep, until } from "../../support/waiting.ts";
 import {

@@ -4,12 +4,12 @@ import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
 import {
   activation,
   attempt,
-  type CatalogEntry,
   deletion,
-  Entries,
   removal,
   request,
-} from "../../../src/catalog/list/entries.ts";
+} from "../../../src/catalog/list/changes.ts";
+import type { CatalogEntry } from "../../../src/catalog/list/entries.ts";
+import { Entries } from "../../../src/catalog/list/view.ts";
 import {
   followList,
   toPage,

@@ -6,10 +6,10 @@
  */
 import { startCatalog } from "../../../../../src/catalog/catalog.ts";
 import {
-  Entries,
   groupOf,
   ISSUED_ABOVE,
 } from "../../../../../src/catalog/list/entries.ts";
+import { Entries } from "../../../../../src/catalog/list/view.ts";
 import { hasVote } from "../../../../../src/catalog/reconcile/group_members.ts";
 import type {
   Catalog,

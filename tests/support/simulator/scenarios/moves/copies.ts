@@ -6,13 +6,13 @@
  */
 import {
   type CatalogEntry,
-  type Entries,
   isEnding,
   ISSUED_ABOVE,
   moveOf,
   type MovePlan,
   numberOf,
 } from "../../../../../src/catalog/list/entries.ts";
+import type { Entries } from "../../../../../src/catalog/list/view.ts";
 import type { GroupId } from "../../../../../src/core/types.ts";
 import { fail } from "../../../../../src/simulator/base/violation.ts";
 import { NUMBER_PREFIX } from "../../../../../src/util/group_selector.ts";
