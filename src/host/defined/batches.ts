@@ -104,7 +104,7 @@ export class Batches<R> {
     this.#context = context;
     this.#parts = parts;
     this.#calls = new PendingCalls({
-      shedder: parts.proposals.shedder,
+      shedder: parts.proposals.room.shedder,
       onSettled: (call) => this.#release(call),
       measured: { kind: "write", engine: context.engine },
     });
@@ -120,7 +120,10 @@ export class Batches<R> {
     wait: ProposalWait,
     listener?: AppendListener,
   ): Promise<Reply> {
-    const refusal = this.#parts.proposals.reserve(data.length, wait.deadline);
+    const refusal = this.#parts.proposals.room.reserve(
+      data.length,
+      wait.deadline,
+    );
     if (refusal !== null) return this.#calls.refuse(refusal);
     const notices = wait.onAppended && new AppendNotices(wait.onAppended);
     const replied = new Promise<Reply>((resolve, reject) => {
@@ -157,7 +160,7 @@ export class Batches<R> {
       try {
         const data = encode?.();
         if (!data || calls.size > 0 && data.length > bytesLeft) continue;
-        const error = proposals.reserve(data.length, wait.deadline);
+        const error = proposals.room.reserve(data.length, wait.deadline);
         if (error !== null) throw error;
         bytesLeft -= data.length;
         calls.set(at, this.#track(new BatchedCall(wait, noop, noop), data));
@@ -228,7 +231,7 @@ export class Batches<R> {
   /** Takes over a call whose bytes are reserved. */
   #track(call: BatchedCall, data: Uint8Array): BatchedCall {
     call.data = data;
-    call.ticket = this.#parts.proposals.shedder.admit(call.deadline);
+    call.ticket = this.#parts.proposals.room.shedder.admit(call.deadline);
     this.#calls.add(call);
     return call;
   }
@@ -391,7 +394,7 @@ export class Batches<R> {
   }
 
   #release(call: BatchedCall): void {
-    this.#parts.proposals.unreserve(call.data.length);
+    this.#parts.proposals.room.unreserve(call.data.length);
     call.data = NO_BYTES;
     if (call.proposal?.isSettled !== false) return;
     this.#hasAbandoned = true;

@@ -64,7 +64,7 @@ export class Calls<R, Q, A> {
   /** Continues or settles the calls that depend on who leads. */
   leaderChanged(): void {
     this.proposals.unblock();
-    this.proposals.shedder.reset();
+    this.proposals.room.shedder.reset();
     this.reads.leaderChanged();
     this.transfers.leaderChanged();
     this.memberships.leaderChanged();
@@ -75,7 +75,7 @@ export class Calls<R, Q, A> {
     this.proposals.unblock();
     this.batches.expire(now);
     this.proposals.expire(now);
-    this.proposals.shedder.sample(now);
+    this.proposals.room.shedder.sample(now);
     this.reads.tick(now);
     this.transfers.tick(now);
     this.memberships.tick(now);

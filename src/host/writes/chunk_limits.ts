@@ -1,14 +1,10 @@
 /**
- * Limits on pending proposals and on the size of a chunk. A chunk is passed to
- * the core in one call, and forwarded in one message.
+ * Limits on the size of a chunk of proposals. A chunk is passed to the core in
+ * one call, and forwarded in one message.
  *
  * @module
  */
-import type { RaftError } from "../../contracts/errors.ts";
-import { formatBytes, formatExcess } from "../../util/format_bytes.ts";
-import { countOf } from "../../util/wording.ts";
 import type { GroupSettings } from "../options.ts";
-import { notAppended } from "./proposal_errors.ts";
 
 const MAX_CHUNK_COUNT = 1_024;
 /** A single command may exceed this. */
@@ -50,48 +46,4 @@ export function writeCost(entries: readonly Uint8Array[]): number {
   let cost = entries.length * COMMAND_COST_BYTES;
   for (const { length } of entries) cost += length;
   return cost;
-}
-
-/**
- * Returns the error if a command of `bytes` bytes would exceed a limit.
- *
- * @param pending The unsettled proposals of the member.
- */
-export function limitError(
-  bytes: number,
-  pending: { readonly count: number; readonly bytes: number },
-  { core: { maxEntryBytes }, maxPendingBytes, maxPendingCount }: GroupSettings,
-): RaftError | null {
-  if (bytes > maxEntryBytes) {
-    return notAppended(
-      "tooLarge",
-      `the command has ${formatExcess(bytes, maxEntryBytes)} (maxEntryBytes)`,
-    );
-  }
-  if (pending.count >= maxPendingCount) {
-    return notAppended(
-      "overloaded",
-      `${
-        countOf(pending.count, "proposal is", "proposals are")
-      } already waiting, and the limit is ${maxPendingCount} (maxPendingCount)`,
-    );
-  }
-  if (pending.count > 0 && pending.bytes + bytes > maxPendingBytes) {
-    return notAppended(
-      "overloaded",
-      `${
-        formatBytes(pending.bytes)
-      } of commands are already waiting, and the limit is ${
-        formatBytes(maxPendingBytes)
-      } (maxPendingBytes)`,
-    );
-  }
-  return null;
-}
-
-export function hostLimitError(option: string): RaftError {
-  return notAppended(
-    "overloaded",
-    `too many commands are waiting across all groups of this host (${option})`,
-  );
 }

@@ -7,7 +7,7 @@
 import type { Message, Propose } from "../../core/message.ts";
 import type { MemberContext } from "../context/context.ts";
 import type { Share } from "../limits/shared_limits.ts";
-import type { Proposals } from "./proposals.ts";
+import type { ProposalRoom } from "./proposal_room.ts";
 
 /**
  * Holds forwarded commands until the leader can execute or validate them. A refusal
@@ -16,7 +16,7 @@ import type { Proposals } from "./proposals.ts";
  */
 export class ForwardedProposals {
   readonly #context: MemberContext;
-  readonly #proposals: Pick<Proposals<unknown>, "mayAppend">;
+  readonly #room: ProposalRoom;
   readonly #share: Share;
   readonly #step: (message: Message) => void;
   /** Oldest first. */
@@ -27,12 +27,12 @@ export class ForwardedProposals {
   /** @param step Passes a message to the core. */
   constructor(
     context: MemberContext,
-    proposals: Pick<Proposals<unknown>, "mayAppend">,
+    room: ProposalRoom,
     step: (message: Message) => void,
   ) {
     this.#context = context;
     this.#step = step;
-    this.#proposals = proposals;
+    this.#room = room;
     this.#share = context.share("forwarded", {
       ownLimit: context.settings.maxPendingBytes,
       measure: () => this.#bytes,
@@ -53,7 +53,7 @@ export class ForwardedProposals {
     const bytes = commandBytes(message);
     const isFull = this.#count >= settings.maxPendingCount ||
       this.#bytes >= settings.maxPendingBytes || !this.#share.admits(bytes) ||
-      !this.#proposals.mayAppend(bytes);
+      !this.#room.mayAppend(bytes);
     if (isFull) return this.#refuse(message);
     this.#held.push(message);
     this.#count += message.commands.length;

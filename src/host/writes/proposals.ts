@@ -28,7 +28,6 @@ import type { Committed } from "../options.ts";
 import { PendingCalls, type Wait } from "../calls/pending_call.ts";
 import { AppendedProposals } from "./appended_proposals.ts";
 import { ForwardedRequests } from "./forwarding.ts";
-import { MemberShedder } from "../limits/host_shedder.ts";
 import { EXEMPT } from "../limits/load_shedder.ts";
 import {
   dropError,
@@ -44,11 +43,9 @@ import {
 import {
   BYTES_PER_COMMAND,
   fitsChunk,
-  hostLimitError,
-  limitError,
   MAX_WRITE_BYTES,
   writeCost,
-} from "./proposal_limits.ts";
+} from "./chunk_limits.ts";
 import {
   type AppendListener,
   AppendNotices,
@@ -58,25 +55,15 @@ import {
   type ProposalWait,
 } from "./proposal.ts";
 import type { MemberContext } from "../context/context.ts";
-import type { Share } from "../limits/shared_limits.ts";
+import { ProposalRoom } from "./proposal_room.ts";
 import { requestNumberBase } from "../../util/random.ts";
-
-/** Fixed memory cost of a pending call, however small its command is. */
-const CALL_BYTES = 512;
-const NONE_PENDING = { count: 0, bytes: 0 };
 
 /** All unsettled proposals of one member. */
 export class Proposals<R> {
-  readonly shedder: MemberShedder;
+  readonly room: ProposalRoom;
   readonly #context: MemberContext;
   readonly #calls: PendingCalls<Proposal<R>>;
-  readonly #pending: Share;
-  readonly #uncommitted: Share;
-  /** Commands that have passed {@linkcode reserve}. */
-  #reservedCount = 0;
   #batchCount = 0;
-  /** Total bytes of reserved commands and unsettled proposals. */
-  #bytes = 0;
   #totalCount = 0;
   /** Proposals of stage `queued`, oldest first. Some may be settled already. */
   #queue: Proposal<R>[] = [];
@@ -97,35 +84,12 @@ export class Proposals<R> {
 
   constructor(context: MemberContext) {
     this.#context = context;
-    const { clock, core, engine, logSize, settings } = context;
-    this.shedder = new MemberShedder(
-      engine.writeShedder,
-      core,
-      clock,
-      settings.timeoutMs,
-      () => this.pendingCount + this.#reservedCount,
-    );
+    const { clock, core, engine } = context;
+    this.room = new ProposalRoom(context);
     this.#calls = new PendingCalls({
-      shedder: this.shedder,
+      shedder: this.room.shedder,
       onSettled: (proposal) => this.#release(proposal),
       measured: { kind: "write", engine },
-    });
-    this.#pending = context.share("proposals", {
-      ownLimit: Math.max(
-        settings.maxPendingBytes,
-        settings.maxPendingCount * CALL_BYTES,
-      ),
-      measure: () =>
-        Math.max(
-          this.#bytes,
-          (this.pendingCount + this.#reservedCount) * CALL_BYTES,
-        ),
-    });
-    // The entries of calls that have timed out stay in the log.
-    this.#uncommitted = context.share("uncommitted", {
-      ownLimit: settings.core.maxUncommittedBytes,
-      measure: () =>
-        core.role === "leader" ? logSize.bytesAfter(core.commitIndex) : 0,
     });
     this.#lastRequestId = requestNumberBase(clock);
     this.#appliedIndex = core.appliedIndex;
@@ -157,35 +121,13 @@ export class Proposals<R> {
     { deadline }: Wait,
     prepare: (ticket: number) => Promise<T>,
   ): Promise<T> {
-    const refusal = this.reserve(bytes, deadline);
+    const refusal = this.room.reserve(bytes, deadline);
     if (refusal !== null) return await this.#calls.refuse(refusal);
     try {
-      return await prepare(this.shedder.admit(deadline));
+      return await prepare(this.room.shedder.admit(deadline));
     } finally {
-      this.unreserve(bytes);
+      this.room.unreserve(bytes);
     }
-  }
-
-  /** Counts a command toward the limits, or returns why it exceeds one. */
-  reserve(bytes: number, deadline: number): RaftError | null {
-    const refusal = this.#checkLimits(bytes) ?? this.#checkLoad(deadline);
-    if (refusal !== null) return refusal;
-    this.#reservedCount++;
-    this.#bytes += bytes;
-    this.#pending.update();
-    return null;
-  }
-
-  unreserve(bytes: number): void {
-    this.#reservedCount--;
-    this.#bytes -= bytes;
-    this.#pending.update();
-  }
-
-  /** Returns false if the leaders of this host have too much to commit already. */
-  mayAppend(bytes: number): boolean {
-    return this.#context.core.role !== "leader" ||
-      this.#uncommitted.admits(bytes);
   }
 
   /** Queues a batch of calls, each of which has reserved its room. */
@@ -193,11 +135,7 @@ export class Proposals<R> {
     batch.isBatch = true;
     batch.callCount = callCount;
     this.#enqueue(batch);
-    const refusal = limitError(
-      batch.bytes,
-      NONE_PENDING,
-      this.#context.settings,
-    );
+    const refusal = this.room.checkSize(batch.bytes);
     if (refusal !== null) this.#calls.reject(batch, refusal);
   }
 
@@ -215,13 +153,16 @@ export class Proposals<R> {
     const { deadline, isUnlimited, onAppended, signal } = wait;
     const ticket = isUnlimited ? EXEMPT : wait.ticket;
     if (signal?.aborted) return this.#calls.refuse(signal.reason);
-    const refusal = this.#checkLimits(data.length, isUnlimited) ??
-      (ticket === undefined ? this.#checkLoad(deadline) : null);
+    const { room } = this;
+    const refusal = isUnlimited
+      ? room.checkSize(data.length)
+      : room.checkLimits(data.length) ??
+        (ticket === undefined ? room.checkLoad(deadline) : null);
     if (refusal !== null) return this.#calls.refuse(refusal);
     const notices = onAppended && new AppendNotices(onAppended);
     const committed = new Promise<Committed<R>>((resolve, reject) => {
       const proposal = new Proposal<R>(data, wait, resolve, reject);
-      proposal.ticket = ticket ?? this.shedder.admit(deadline);
+      proposal.ticket = ticket ?? this.room.shedder.admit(deadline);
       proposal.notices = notices;
       proposal.listener = listener;
       this.#enqueue(proposal);
@@ -265,7 +206,7 @@ export class Proposals<R> {
   ): void {
     const last = entries.at(-1);
     if (last === undefined) return;
-    this.shedder.progressed();
+    this.room.shedder.progressed();
     if (this.#calls.count > 0) this.#settleApplied(entries, outcomes);
     this.#appliedIndex = last.index;
     this.#appliedTerm = last.term;
@@ -317,7 +258,7 @@ export class Proposals<R> {
 
   /** Rejects all proposals because the member is stopping. */
   stop(): void {
-    this.shedder.leaveHost();
+    this.room.shedder.leaveHost();
     this.#calls.stop(({ isNotAppended }) =>
       this.#context.stopError(isNotAppended ? "notAppended" : "unknown")
     );
@@ -327,25 +268,10 @@ export class Proposals<R> {
 
   #enqueue(proposal: Proposal<R>): void {
     if (proposal.isBatch) this.#batchCount++;
-    else this.#bytes += proposal.bytes;
+    else this.room.take(proposal.bytes);
     proposal.number = ++this.#totalCount;
     this.#queue.push(proposal);
     this.#calls.add(proposal);
-    this.#pending.update();
-  }
-
-  #checkLimits(bytes: number, isUnlimited = false): RaftError | null {
-    const pending = isUnlimited
-      ? NONE_PENDING
-      : { count: this.pendingCount + this.#reservedCount, bytes: this.#bytes };
-    const error = limitError(bytes, pending, this.#context.settings);
-    if (error !== null || isUnlimited) return error;
-    if (!this.#pending.admits(bytes)) return hostLimitError("maxPendingBytes");
-    return this.mayAppend(bytes) ? null : hostLimitError("maxUncommittedBytes");
-  }
-
-  #checkLoad(deadline: number): RaftError | null {
-    return this.shedder.check(deadline, "Cannot propose", "notAppended");
   }
 
   /** True if further commands have to wait for the next storage write. */
@@ -636,7 +562,7 @@ export class Proposals<R> {
   /** A forwarded request may outlive its proposals, and must not retain their data. */
   #release(proposal: Proposal<R>): void {
     if (proposal.isBatch) this.#batchCount--;
-    else this.#bytes -= proposal.bytes;
+    else this.room.free(proposal.bytes);
     proposal.data = NO_BYTES;
     this.#untrack(proposal);
   }

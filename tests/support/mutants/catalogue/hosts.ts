@@ -126,7 +126,7 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
       "tests/unit/host/peers/moving_test.ts",
     ],
     patches: [{
-      find: `this.#durability.storeConf({ index: entry.index, conf });`,
+      find: `this.#parts.durability.storeConf({ index: entry.index, conf });`,
       replace: ``,
     }],
   },
@@ -237,9 +237,8 @@ const PEER_MUTANTS: readonly Mutant[] = [
       "tests/integration/host/peers/moved_elections_test.ts",
     ],
     patches: [{
-      find:
-        `if (this.#isSecondProcess(peer, sender, message)) return "wrongAddress";`,
-      replace: ``,
+      find: `isSecondProcess(core, peer.voteRequest, sender, message)`,
+      replace: `false`,
     }],
   },
   {
