@@ -26,7 +26,7 @@ import type {
   Operation,
   Workload,
 } from "./base/workload.ts";
-import { runLiveness } from "./liveness.ts";
+import { runLiveness } from "./liveness/run_liveness.ts";
 import { drawOptions } from "./options/draw_options.ts";
 import type {
   InternalSimOptions,

@@ -296,6 +296,8 @@ const layers: Readonly<Record<string, readonly (readonly string[])[]>> = {
   ],
   "src/simulator/": [
     ["*"],
+    ["liveness/"],
+    ["simulation.ts"],
     ["faults/"],
     ["workloads/"],
     ["world/"],

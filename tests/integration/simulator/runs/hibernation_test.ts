@@ -2,7 +2,7 @@ import { describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
 import { RETURN_MS } from "../../../../src/host/membership/leader_balance.ts";
 import { Violation } from "../../../../src/simulator/base/violation.ts";
-import { runLiveness } from "../../../../src/simulator/liveness.ts";
+import { runLiveness } from "../../../../src/simulator/liveness/run_liveness.ts";
 import { CALM_NETWORK } from "../../../../src/simulator/platform/network.ts";
 import { Simulation } from "../../../../src/simulator/simulation.ts";
 import { Adder, adding } from "../../../support/simulator/adder.ts";

@@ -8,13 +8,13 @@ import type { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import { linksOf } from "../../../../src/simulator/platform/network.ts";
 import type { Cluster } from "../../../../src/simulator/world/host.ts";
 import { internalsOf } from "../../../../src/contracts/machine_internals.ts";
+import { converge } from "../../../../src/simulator/liveness/convergence.ts";
 import {
-  converge,
   describe,
   recoveryTimeoutMs,
-  serve,
   until,
-} from "../../../../src/simulator/liveness.ts";
+} from "../../../../src/simulator/liveness/until.ts";
+import { serve } from "../../../../src/simulator/liveness/serve.ts";
 import type { Simulation } from "../../../../src/simulator/simulation.ts";
 import type { SimGroup } from "../../../../src/simulator/world/group.ts";
 

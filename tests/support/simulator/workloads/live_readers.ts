@@ -11,7 +11,7 @@ import { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import {
   recoveryTimeoutMs,
   until,
-} from "../../../../src/simulator/liveness.ts";
+} from "../../../../src/simulator/liveness/until.ts";
 import type { Simulation } from "../../../../src/simulator/simulation.ts";
 import type { SimGroup } from "../../../../src/simulator/world/group.ts";
 import { describeData } from "../../../../src/util/describe_data.ts";

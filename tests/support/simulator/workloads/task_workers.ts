@@ -9,7 +9,7 @@ import { LocalGroup } from "../../../../src/host/local_group.ts";
 import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import type { GroupHandle } from "../../../../src/simulator/checks/member_checks.ts";
-import { until } from "../../../../src/simulator/liveness.ts";
+import { until } from "../../../../src/simulator/liveness/until.ts";
 import type { Simulation } from "../../../../src/simulator/simulation.ts";
 import {
   type SimGroup,

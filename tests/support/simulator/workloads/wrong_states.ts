@@ -22,9 +22,9 @@ import { Violation } from "../../../../src/simulator/base/violation.ts";
 import type { MachineDisk } from "../../../../src/simulator/base/workload.ts";
 import {
   awaitAnswers,
-  converge,
   serve,
-} from "../../../../src/simulator/liveness.ts";
+} from "../../../../src/simulator/liveness/serve.ts";
+import { converge } from "../../../../src/simulator/liveness/convergence.ts";
 import {
   type FaultKind,
   type FaultOptions,
