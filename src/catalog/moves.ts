@@ -306,24 +306,13 @@ export class Moves implements MoveSteps {
     );
   }
 
-  /** Marks the move as canceled. The hosts then call {@linkcode revive}. */
+  /** Marks the move as canceled. The hosts then revive the group: see `revivals.ts`. */
   async cancel(name: string, plan: MovePlan): Promise<null> {
     const wait = await this.#catchUp(name);
     const entry = this.#findMoving(name, plan);
     if (entry) await this.#steps.transact(cancelMove(entry), wait);
     if (this.#groups.entries.fateOf(plan.group) !== "moved") return null;
     throw refusal(wait, "another call has finished the move");
-  }
-
-  /** A fence cannot be lifted, so a copy has to replace the group. */
-  async revive(name: string, member: AnyGroup, move: MovePlan): Promise<void> {
-    const backup = await member.backup();
-    await this.#calls.create(name, {
-      backup,
-      move,
-      replace: true,
-      timers: "keep",
-    });
   }
 
   // Both.

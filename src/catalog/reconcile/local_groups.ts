@@ -17,20 +17,18 @@ import { GUARDED_BOOTSTRAP } from "../../host/initial_members.ts";
 import type { LocalGroup } from "../../host/local_group.ts";
 import { ANY_RESERVED_KEY } from "../../machines/kv/key_order.ts";
 import type { WaitOptions } from "../../host/options.ts";
-import type { AnyGroup } from "../../host/raft_group.ts";
 import type { LocalHost } from "../../host/raft_host.ts";
 import type { KvMachine } from "../../machines/kv/machine.ts";
 import type { KvCommand } from "../../machines/kv/types.ts";
 import { untilAborted } from "../../util/aborts.ts";
 import { logOf } from "../../util/log.ts";
-import { noop } from "../../util/tasks.ts";
+import { noop, withResolvers } from "../../util/tasks.ts";
 import { sleep } from "../../util/timers.ts";
 import { Backlog } from "./backlog.ts";
 import { campaignsFirst, hasBootstrapped, nextStep } from "./bootstrap.ts";
 import { Drafts } from "./drafts.ts";
 import { lateRescue, removal, withdrawal } from "../list/changes.ts";
 import {
-  type ActiveEntry,
   type CatalogEntry,
   draftOf,
   groupOf,
@@ -39,7 +37,6 @@ import {
   isPermanent,
   ISSUED_ABOVE,
   moveOf,
-  type MovePlan,
   numberOf,
   ownerOf,
   publicName,
@@ -96,13 +93,6 @@ export interface LocalGroupsOptions extends
   readonly moved: readonly MemberAddress[] | undefined;
 }
 
-/** Replaces the fenced group of a canceled move with a copy that serves. */
-type Revive = (
-  name: string,
-  member: AnyGroup,
-  move: MovePlan,
-) => Promise<unknown>;
-
 /** A member that this host has started. Its group may not be active yet. */
 interface Running extends Omit<StartedGroup<LocalGroup, unknown>, "signal"> {
   /** Set once `onStart` has announced the group to the application. */
@@ -125,7 +115,7 @@ export class LocalGroups {
   readonly #backlog: Backlog;
   /** The groups that had data here when the catalog started. */
   readonly #stored: ReadonlySet<GroupId>;
-  readonly #revive: Revive;
+  #nextPending = withResolvers<readonly CatalogEntry[]>();
   /**
    * The latest version of the list that was known to be current, and whose
    * starts and deletions have begun.
@@ -173,9 +163,8 @@ export class LocalGroups {
   >();
 
   /** Call {@linkcode run} to start the groups. */
-  constructor(options: LocalGroupsOptions, revive: Revive) {
+  constructor(options: LocalGroupsOptions) {
     this.options = options;
-    this.#revive = revive;
     this.#steps = new GroupSteps(options.host.clock, this.ended, (step) => {
       if (step.state === "overdue") this.#reportOverdue(step);
       this.#waking.abort();
@@ -208,7 +197,7 @@ export class LocalGroups {
       catalog: () => options.catalog.status(),
       overview: () => this.#overview,
       onError: (group, error) =>
-        this.#reportFailure(
+        this.reportFailure(
           "change the members of",
           group.name,
           error,
@@ -330,6 +319,14 @@ export class LocalGroups {
     const { host } = this.options;
     return this.#overview.groups
       .filter(({ group }) => host.hasGroup(group) && !this.#running.has(group));
+  }
+
+  /**
+   * Resolves with the unfinished changes that the next pass finds. Only the passes
+   * of a host that may change the list count, so this may never settle.
+   */
+  nextPending(): Promise<readonly CatalogEntry[]> {
+    return this.#nextPending.promise;
   }
 
   /** Waits until the list contains all acknowledged changes. */
@@ -514,6 +511,8 @@ export class LocalGroups {
         one.stage !== "active" || one.move
       );
       for (const entry of pending) this.#advance(entry);
+      this.#nextPending.resolve(pending);
+      this.#nextPending = withResolvers();
       if (pending.some(({ stage }) => stage !== "unclaimed")) return POLL_MS;
     }
     if (entries.some((entry) => this.#isLoading(entry))) return POLL_MS;
@@ -648,7 +647,7 @@ export class LocalGroups {
       this.#undeleted.set(group, this.#now);
       if (!isFirst) return;
       const isOngoing = () => this.#undeleted.has(group);
-      this.#reportFailure("delete", name ?? group, error, isOngoing);
+      this.reportFailure("delete", name ?? group, error, isOngoing);
       await sleep(RETRY_MS, { clock: host.clock, signal: this.ended });
       if (!this.ended.aborted) await this.#delete(group);
     }
@@ -672,7 +671,7 @@ export class LocalGroups {
     } catch (error) {
       this.#unstarted.set(group, this.#now);
       const isOngoing = () => this.#unstarted.has(group);
-      this.#reportFailure("start", name, error, isOngoing);
+      this.reportFailure("start", name, error, isOngoing);
     }
   }
 
@@ -728,7 +727,7 @@ export class LocalGroups {
     try {
       this.options.onStart?.({ name, member, machine, signal });
     } catch (error) {
-      this.#reportFailure(
+      this.reportFailure(
         "call onStart for",
         name,
         error,
@@ -739,7 +738,7 @@ export class LocalGroups {
 
   /** Proposes the next stage of an entry in the background, if it is due. */
   #advance(entry: CatalogEntry): void {
-    // Undoing a move waits for any deletion of its name, so it must not block one.
+    // A move's fence waits for the group's quorum, and must not block a deletion.
     const key = `${entry.stage === "active" ? "move" : "change"} ${entry.name}`;
     this.#reportIfStuck(entry);
     if (this.#proposing.has(key)) return;
@@ -769,26 +768,13 @@ export class LocalGroups {
     );
   }
 
-  /**
-   * Fences a moving group, because its mover may have died, or a recovery may have
-   * lost the fence. Returns false if a canceled move could not be undone.
-   */
-  async #advanceMove(entry: ActiveEntry): Promise<boolean> {
-    const { isCanceled, move, name } = entry;
-    const member = this.findMember(entry);
-    if (!move || member === undefined) return true;
-    await member.fence("move");
-    if (!isCanceled || this.entries.all.has(draftOf(name))) return true;
-    const isOngoing = () => this.entries.all.get(name) === entry;
-    return await this.#revive(name, member, move).then(() => true, (error) => {
-      if (isOngoing()) this.#reportFailure("unfence", name, error, isOngoing);
-      return false;
-    });
-  }
-
   /** Returns false if the catalog is full. */
   async #proposeNext(entry: CatalogEntry): Promise<boolean> {
-    if (entry.stage === "active") return await this.#advanceMove(entry);
+    if (entry.stage === "active") {
+      // The mover may have died, or a recovery may have lost the fence.
+      if (entry.move) await this.findMember(entry)?.fence("move");
+      return true;
+    }
     const { catalog } = this.options;
     const failed = await this.#startFailures.find(entry);
     const member = this.findMember(entry);
@@ -866,7 +852,7 @@ export class LocalGroups {
     return this.options.host.clock.now();
   }
 
-  #reportFailure(
+  reportFailure(
     action: string,
     group: string | GroupId,
     cause: unknown,

@@ -63,8 +63,8 @@ const BUGS: readonly Bug[] = [
       find: `section.fence !== "move" || `,
       replace: ``,
     }, {
-      find: `await member.fence("move");`,
-      replace: `if (isCanceled) await member.fence("move");`,
+      find: `if (entry.move) await this.findMember`,
+      replace: `if (entry.isCanceled) await this.findMember`,
     }, {
       find: `entry.move && !member?.status().fenced ? undefined : member`,
       replace: `member`,
