@@ -7,7 +7,7 @@
 import type { GroupId } from "../core/types.ts";
 import { LocalGroup } from "../host/local_group.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
-import { type GroupManager, LocalHost } from "../host/raft_host.ts";
+import { LocalHost } from "../host/raft_host.ts";
 import { isObject } from "../util/is_object.ts";
 import type { Entries } from "./list/view.ts";
 import type { MoveSteps } from "./moves.ts";
@@ -17,7 +17,7 @@ import type { Catalog } from "./types.ts";
 export interface HostCatalog {
   readonly catalog: Catalog<AnyGroup>;
   readonly moves: MoveSteps;
-  readonly groups: GroupManager & {
+  readonly groups: {
     readonly entries: Entries;
     /**
      * Finds a member even before the catalog is ready, so that the admin app

@@ -8,7 +8,6 @@ import type { GroupId } from "../core/types.ts";
 import type { GroupEvent, GroupStatus } from "./status.ts";
 import type { Problem } from "./problems.ts";
 import { findProblemList, type ProblemList } from "./problem_list.ts";
-import type { Log } from "../util/log.ts";
 
 /** A group whose state and events are measured. */
 export interface MeasuredGroup {
@@ -49,7 +48,11 @@ export const MEASURED_HOST: unique symbol = Symbol.for(
 
 /** What all members of a host have in common. */
 export interface MeasuredHost {
-  readonly log: Pick<Log, "isHidden" | "nameOf">;
+  /** See `GroupDirectory`. */
+  readonly directory: {
+    isHidden(group: GroupId): boolean;
+    selectorOf(group: GroupId): string;
+  };
   readonly memory: { readonly usedBytes: number; readonly maxBytes: number };
   readonly problems: Pick<ProblemList, "review">;
 }

@@ -13,6 +13,7 @@ import type { Clock } from "../util/clock.ts";
 import type { MemberContext } from "./context/context.ts";
 import type { TurnBudget } from "./limits/turn_budget.ts";
 import type { Feed } from "./feed/feed.ts";
+import { GroupDirectory } from "./group_directory.ts";
 import { LocalGroup } from "./local_group.ts";
 import type { WaitOptions } from "./options.ts";
 import type { AnyGroup } from "./raft_group.ts";
@@ -127,6 +128,13 @@ export function catalogAccessOf(host: object): CatalogAccess | undefined {
     host: LocalHost.engineOf(host),
     findCatalog: () => (host.catalog as { catalog?: GroupLookup })?.catalog,
   };
+}
+
+/** Returns an empty directory unless `host` is a `RaftHost` in this thread. */
+export function directoryOf(
+  host: object,
+): Pick<GroupDirectory, "hasCatalog" | "selectorOf"> {
+  return host instanceof LocalHost ? host.directory : new GroupDirectory();
 }
 
 /** Like `status().ready`, but also true for a waking or fenced group. */

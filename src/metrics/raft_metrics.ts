@@ -378,7 +378,7 @@ export class RaftMetrics implements HostMetrics {
    */
   #listVisible(): TrackedGroup[] {
     return [...this.#groups.values()]
-      .filter(({ group }) => !findHost(group)?.log.isHidden?.(group.group));
+      .filter(({ group }) => !findHost(group)?.directory.isHidden(group.group));
   }
 
   /**
@@ -392,7 +392,7 @@ export class RaftMetrics implements HostMetrics {
     for (const observed of groups) {
       const { group, group: { group: id } } = observed;
       const name = this.#nameOf === undefined
-        ? findHost(group)?.log.nameOf(id) ?? id
+        ? findHost(group)?.directory.selectorOf(id) ?? id
         : this.#nameOf(id);
       if (name === null) continue;
       const number = typeof name === "number" ? name : id;

@@ -3,7 +3,6 @@
  *
  * @module
  */
-import { formatSelector } from "./group_selector.ts";
 import { isObject } from "./is_object.ts";
 import {
   createStreamWriter,
@@ -100,19 +99,6 @@ export function abbreviate(text: string, maxLength: number): string {
 export class Log {
   /** Names the host or the member in messages, for example "member 1". */
   readonly subject: string;
-  /** Names to show in place of group numbers. */
-  readonly groupNames: Map<number, string> = new Map();
-  /**
-   * Returns true if a group's name does not refer to that group now, because
-   * the group is still being restored, is unclaimed, or was replaced or deleted.
-   */
-  isHidden: ((group: number) => boolean) | undefined;
-  /** Returns where a group is moving, and how to end that move. */
-  describeMove: ((group: number) => string | undefined) | undefined;
-  /**
-   * True if the host has a catalog. Operators then write numbers as "number:7".
-   */
-  hasCatalog = false;
   readonly #sink: LogSink | undefined;
   #fields: LogFields = {};
   #throttles = new Map<string, Throttle>();
@@ -127,16 +113,13 @@ export class Log {
     return this.#sink !== undefined;
   }
 
-  /** Returns the name of a group in the form that `--group` accepts. */
-  nameOf(group: number): string {
-    return formatSelector(this.groupNames.get(group) ?? group, this.hasCatalog);
-  }
-
   /**
    * Returns a member's log, which shares its rate limits with the whole host.
+   *
+   * @param selector How the lines refer to the group.
    */
-  ofMember(group: number, member: number): Log {
-    const suffix = group === 1 ? "" : ` of group ${this.nameOf(group)}`;
+  ofMember(group: number, member: number, selector = `${group}`): Log {
+    const suffix = group === 1 ? "" : ` of group ${selector}`;
     const log = new Log(this.#sink, `member ${member}${suffix}`);
     log.#fields = { group, member };
     log.#throttles = this.#throttles;

@@ -13,7 +13,7 @@ import type { Catalog } from "../../catalog/types.ts";
 import { findHost, ownProblems } from "../../contracts/host_metrics.ts";
 import { formatProblem } from "../../contracts/problem_list.ts";
 import type { SqlAccess } from "../../contracts/sql_access.ts";
-import { accessOf, isHealthy } from "../../host/access.ts";
+import { accessOf, directoryOf, isHealthy } from "../../host/access.ts";
 import { isJoining } from "../../host/health/status.ts";
 import type {
   AnyDefinedGroup,
@@ -22,7 +22,6 @@ import type {
 } from "../../host/raft_group.ts";
 import type { NamedGroup } from "../../util/describe_groups.ts";
 import { parseSelector } from "../../util/group_selector.ts";
-import { logOf } from "../../util/log.ts";
 import { sleep } from "../../util/timers.ts";
 import { type HttpError, noSuchGroup, unavailable } from "../http_error.ts";
 
@@ -97,11 +96,10 @@ export class HostView {
     const own = (this.#isAlone ? [] : host.groups()).filter((group) =>
       group !== first && (catalog === undefined || group <= ISSUED_ABOVE)
     );
-    const log = logOf(host);
     const toListed = (group: number, name?: string) => ({
       group,
       name,
-      selector: name ?? log.nameOf(group),
+      selector: name ?? directoryOf(host).selectorOf(group),
       member: this.find(group),
     });
     return [
@@ -128,7 +126,7 @@ export class HostView {
   /** Returns the selector of a group. */
   nameOf(group: number): string {
     return this.catalog?.list().find((one) => one.group === group)?.name ??
-      logOf(this.host).nameOf(group);
+      directoryOf(this.host).selectorOf(group);
   }
 
   /**
@@ -206,7 +204,10 @@ export class HostView {
     // Requests can arrive before the program has called `startCatalog`.
     const awaitsCatalog = this.#firstMember === undefined &&
       this.host.groups().some((group) => group > ISSUED_ABOVE);
-    return parseSelector(text, logOf(this.host).hasCatalog || awaitsCatalog);
+    return parseSelector(
+      text,
+      directoryOf(this.host).hasCatalog || awaitsCatalog,
+    );
   }
 
   /**

@@ -6,6 +6,7 @@
 import { createHash } from "node:crypto";
 import type { Context } from "hono";
 import type { AnyGroup } from "../../host/raft_group.ts";
+import { directoryOf } from "../../host/access.ts";
 import { logOf } from "../../util/log.ts";
 import { describeFailure } from "../http_error.ts";
 
@@ -35,7 +36,8 @@ export async function audit<T>(
     outcome = `${verdict} (${error.code})`;
     throw thrown;
   } finally {
-    const log = logOf(host).ofMember(group, id);
+    const selector = directoryOf(host).selectorOf(group);
+    const log = logOf(host).ofMember(group, id, selector);
     const line = `${operator} asked to ${action}: ${outcome}`;
     log.write("warn", event, `${log.subject}: ${line}`);
   }

@@ -176,17 +176,16 @@ export class LocalGroups {
     this.drafts = new Drafts(options.host, options.catalog);
     this.#backlog = new Backlog(options.host.groups());
     this.#stored = new Set(options.host.groups());
-    const log = logOf(options.host);
-    log.isHidden = (group) => {
-      const name = log.groupNames.get(group);
-      return name !== undefined && this.#backlog.findGroup(name) !== group;
-    };
-    log.describeMove = (group) => {
-      const entry = this.entries.all.get(log.groupNames.get(group) ?? "");
-      return entry && describePending(entry);
-    };
-    options.host.listHosts = (group) =>
-      group > ISSUED_ABOVE ? options.catalog.status().members : [];
+    options.host.directory.attach({
+      findGroup: (name) => this.#backlog.findGroup(name),
+      describePending: (name) => {
+        const entry = this.entries.all.get(name);
+        return entry && describePending(entry);
+      },
+      isReserved: (group) => group > ISSUED_ABOVE && !this.#starting.has(group),
+      listHosts: (group) =>
+        group > ISSUED_ABOVE ? options.catalog.status().members : [],
+    });
     this.entries = new Entries(options.machine, {
       changed: (name, entry) => this.#backlog.update(name, entry),
       failed: (error) => this.#fail(error),
@@ -254,10 +253,6 @@ export class LocalGroups {
       this.drafts.building.delete(group);
       this.#waking.abort();
     }
-  }
-
-  isReserved(group: GroupId): boolean {
-    return group > ISSUED_ABOVE && !this.#starting.has(group);
   }
 
   hasFailedToStart(group: GroupId): boolean {
@@ -586,7 +581,7 @@ export class LocalGroups {
       .map((group) => ({
         action: "delete",
         group,
-        name: logOf(this.options.host).groupNames.get(group),
+        name: this.options.host.directory.nameOf(group),
         limitMs: STEP_MS,
         run: () => this.#delete(group),
       }));
@@ -639,7 +634,7 @@ export class LocalGroups {
       await this.options.host.destroyGroup(group, { wholeGroup: true });
       this.#undeleted.delete(group);
       this.#logDeletion(group);
-      logOf(host).groupNames.delete(group);
+      host.directory.deleteName(group);
     } catch (error) {
       // Some files can never be removed, so only the first failure is reported
       // and retried promptly. Later retries wait for the periodic pass.
@@ -657,7 +652,7 @@ export class LocalGroups {
     const fate = this.entries.fateOf(group);
     if (fate === undefined) return;
     const log = logOf(this.options.host);
-    const name = log.groupNames.get(group);
+    const name = this.options.host.directory.nameOf(group);
     const subject = name ? `${JSON.stringify(name)} (${group})` : group;
     const line =
       `${log.subject} removed the data of group ${subject}, which the catalog records as ${fate}`;
@@ -685,7 +680,7 @@ export class LocalGroups {
     const first = members === undefined
       ? { join: true, members: moved }
       : { members, ...GUARDED_BOOTSTRAP };
-    logOf(host).groupNames.set(group, name);
+    host.directory.setName(group, name);
     this.#starting.add(group);
     try {
       machine ??= newMachine(name, group);

@@ -27,6 +27,7 @@ import type {
 } from "../../contracts/transport.ts";
 import { BulkLane } from "../limits/bulk_lane.ts";
 import type { Clock } from "../../util/clock.ts";
+import { GroupDirectory } from "../group_directory.ts";
 import { GroupSlots } from "../limits/group_slots.ts";
 import { HostShedder } from "../limits/host_shedder.ts";
 import { LatePeers } from "./late_peers.ts";
@@ -240,9 +241,7 @@ export class HostEngine implements TransportHandler {
   storageId: string | null = null;
   /** See `RaftHost.drain`. */
   isDraining = false;
-  /** Returns the members that a catalog wants a group to have. */
-  listHosts: (group: GroupId) => readonly { id: number; role: string }[] =
-    () => [];
+  readonly directory: GroupDirectory = new GroupDirectory();
   readonly #options: HostEngineOptions;
   readonly #eventLog: HostEventLog;
   readonly #ticker: Ticker;
@@ -305,8 +304,7 @@ export class HostEngine implements TransportHandler {
     this.readShedder = new HostShedder(clock);
     this.#reviews = new DeferredReviews(clock);
     this.#eventLog = new HostEventLog(
-      options.log,
-      clock,
+      { ...options, directory: this.directory },
       this.waiting,
       (address) => {
         const groups = [...this.#members.values()].map(({ peers }) => peers);

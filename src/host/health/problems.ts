@@ -54,12 +54,9 @@ export function findProblems(
   if (isWitness(core.conf, id)) return problems;
   // The application cannot reach a draft, or a group that has lost its name, so
   // it could not fix any of the remaining problems.
-  if (engine.log.isHidden?.(group)) return problems;
+  if (engine.directory.isHidden(group)) return problems;
   if (runner.fence === "move") {
-    add(
-      "groupMoving",
-      engine.log.describeMove?.(group) ?? LOST_PLAN,
-    );
+    add("groupMoving", engine.directory.describeMove(group) ?? LOST_PLAN);
     // The timers and tasks of a fenced group never run, which is not a problem.
     return problems;
   }

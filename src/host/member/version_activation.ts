@@ -31,7 +31,7 @@ export class VersionActivation {
     if (this.#isPending || runner.canFork || own === stored) return;
     // A witness applies no commands, so its release does not matter. A host that
     // has yet to join the group counts as silent.
-    const hosts = engine.listHosts(group).filter(({ role }) =>
+    const hosts = engine.directory.listHosts(group).filter(({ role }) =>
       role !== "witness"
     );
     const others = [...core.conf.addresses, ...hosts].filter(({ id }) =>

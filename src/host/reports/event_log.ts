@@ -16,6 +16,7 @@ import type { GroupId } from "../../core/types.ts";
 import type { TimerClock } from "../../util/clock.ts";
 import type { Log } from "../../util/log.ts";
 import type { ProblemList } from "../../contracts/problem_list.ts";
+import type { GroupDirectory } from "../group_directory.ts";
 
 /**
  * Grace period before an unreachable host or a waiting group causes a warning.
@@ -32,8 +33,16 @@ interface Outage {
   timer: number | null;
 }
 
+/** What the event log borrows from its host. */
+export interface EventLogHost {
+  readonly clock: TimerClock;
+  readonly directory: GroupDirectory;
+  readonly log: Log;
+}
+
 export class HostEventLog {
   readonly #log: Log;
+  readonly #directory: GroupDirectory;
   readonly #clock: TimerClock;
   readonly #waiting: ReadonlyMap<GroupId, Waiting>;
   readonly #hasLeft: (address: string) => boolean;
@@ -47,12 +56,12 @@ export class HostEventLog {
    * @param hasLeft Returns true if all members of a host were removed.
    */
   constructor(
-    log: Log,
-    clock: TimerClock,
+    { clock, directory, log }: EventLogHost,
     waiting: ReadonlyMap<GroupId, Waiting>,
     hasLeft: (address: string) => boolean,
   ) {
     this.#log = log;
+    this.#directory = directory;
     this.#clock = clock;
     this.#waiting = waiting;
     this.#hasLeft = hasLeft;
@@ -76,7 +85,7 @@ export class HostEventLog {
         // and a network may duplicate messages.
         if (reason === "unknownGroup" || reason === "repeated") return;
         const text = `ignored a message from member ${from} of group ${
-          this.#log.nameOf(group)
+          this.#directory.selectorOf(group)
         } at ${address}: ${reason}`;
         // A host with a new disk still gets the messages for its former members.
         if (reason === "wrongReceiver") return this.#info(event.type, text);
@@ -88,9 +97,12 @@ export class HostEventLog {
         return this.#warn(event.type, `found damage: ${event.damage.reason}`);
       case "waiting":
         this.#waitTimer ??= this.#remindAfter(GRACE_MS);
-        return this.#info(event.type, describeWaiting(this.#log, event));
-      case "stopped":
-        return logStop(this.#log.ofMember(event.group, event.id), event.reason);
+        return this.#info(event.type, this.#describeWaiting(event));
+      case "stopped": {
+        const { group, id, reason } = event;
+        const selector = this.#directory.selectorOf(group);
+        return logStop(this.#log.ofMember(group, id, selector), reason);
+      }
       case "dropped":
         // Events are dropped only for subscribers, never for the log.
         return;
@@ -155,8 +167,13 @@ export class HostEventLog {
       this.#waitTimer = this.#remindAfter(REMINDER_MS);
       const { size } = this.#waiting;
       const total = size === 1 ? "" : ` (${size} groups are waiting)`;
-      this.#warn("waiting", describeWaiting(this.#log, oldest) + total);
+      this.#warn("waiting", this.#describeWaiting(oldest) + total);
     }, delayMs);
+  }
+
+  #describeWaiting({ group, reason }: Waiting): string {
+    const selector = this.#directory.selectorOf(group);
+    return `group ${selector} cannot start yet: ${reason}`;
   }
 
   #warn(event: string, text: string): void {
@@ -196,10 +213,6 @@ export function logStop(log: Log, { cause, code, message }: StopReason): void {
     fields: { code },
     cause: isFault ? cause : undefined,
   });
-}
-
-function describeWaiting(log: Log, { group, reason }: Waiting): string {
-  return `group ${log.nameOf(group)} cannot start yet: ${reason}`;
 }
 
 function describeRepair({ bytes, file, type }: StorageRepair): string {

@@ -265,7 +265,7 @@ const layers: Readonly<Record<string, readonly (readonly string[])[]>> = {
     ["options.ts", "settings.ts", "initial_members.ts"],
     ["engine/"],
     ["reports/"],
-    ["limits/"],
+    ["limits/", "group_directory.ts"],
   ],
   "src/catalog/": [
     ["*"],

@@ -79,13 +79,14 @@ export async function handleJoin(
 function planJoin(
   status: GroupStatus,
   { address, role: wanted, storageId }: Applicant,
-  { electionMs, engine: { log } }: Member["context"],
+  { electionMs, engine: { directory } }: Member["context"],
 ):
   | { readonly id: MemberId; readonly change?: MembershipChange }
   | { readonly reason: string } {
   const { conf, members } = status;
   if (conf.removedAddresses?.includes(address) === true) {
-    const command = formatCommand(log.nameOf(status.group), "add", address);
+    const selector = directory.selectorOf(status.group);
+    const command = formatCommand(selector, "add", address);
     return {
       reason:
         `the member at "${address}" was removed from the group. To let it return, run ${command} or call admit()`,

@@ -1,5 +1,6 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertMatch } from "@std/assert";
+import { GroupDirectory } from "../../../../src/host/group_directory.ts";
 import { HostEventLog } from "../../../../src/host/reports/event_log.ts";
 import type { Waiting } from "../../../../src/contracts/status.ts";
 import { Log, toLogSink } from "../../../../src/util/log.ts";
@@ -114,8 +115,11 @@ describe("The log of a host", () => {
     const [clock, logger] = [new ManualClock(), new RecordingLogger()];
     const waiting = new Map<number, Waiting>();
     const log = new HostEventLog(
-      new Log(toLogSink(logger), "a"),
-      clock,
+      {
+        clock,
+        directory: new GroupDirectory(),
+        log: new Log(toLogSink(logger), "a"),
+      },
       waiting,
       () => false,
     );
