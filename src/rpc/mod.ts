@@ -39,9 +39,14 @@ import { respondToError } from "./bodies.ts";
 import { NodeConnections } from "./node_connections.ts";
 import { describeRoutes } from "./openapi.ts";
 import { ROUTE } from "./protocol.ts";
-import { type NamedRpcOptions, type RpcOptions, RpcServer } from "./server.ts";
+import type { NamedRpcOptions, RpcOptions } from "./call_authorizer.ts";
+import { RpcServer } from "./server.ts";
 
-export type { NamedRpcOptions, RpcCall, RpcOptions } from "./server.ts";
+export type {
+  NamedRpcOptions,
+  RpcCall,
+  RpcOptions,
+} from "./call_authorizer.ts";
 
 /**
  * A Hono app with untyped routes.

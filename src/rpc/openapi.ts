@@ -7,7 +7,7 @@ import { $ZodType, toJSONSchema } from "zod/v4/core";
 import { KEY_HEADER } from "../codec/idempotency_key.ts";
 import { type Schema, toParser } from "../contracts/state_machine.ts";
 import { MAX_SHARED_CALLS, ROUTE } from "./protocol.ts";
-import type { Exposed } from "./server.ts";
+import type { Exposed } from "./call_authorizer.ts";
 
 const STRING = { type: "string" };
 /** The JSON Schemas of the tagged values of `codec/json.ts`, by Zod type. */

@@ -99,3 +99,15 @@ export class NamedTargets {
     return served;
   }
 }
+
+/**
+ * Refuses calls while the member replays its log. That can take seconds, and
+ * another member could serve them meanwhile.
+ */
+export function checkStarted({ host, lifecycle }: ServedMember): void {
+  // A hibernating member starts only when it is called, so failing over would
+  // just find another member that is not ready.
+  const canHibernate = host.clock.planWakeUp !== undefined;
+  if (lifecycle.isReady || lifecycle.stopped !== null || canHibernate) return;
+  throw new RaftError("noLeader", "The member has not caught up yet");
+}
