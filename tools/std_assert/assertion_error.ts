@@ -3,7 +3,11 @@ export class AssertionError extends Error {
   override name: string = "AssertionError";
 }
 
-/** Appends the caller's note to the message, as `@std/assert` does. */
-export function withNote(message: string, note: string | undefined): string {
-  return note === undefined ? message : `${message}: ${note}`;
+/** Returns an error whose message is the caller's note, then the problem. */
+export function failure(
+  problem: string,
+  note: string | undefined,
+  options?: ErrorOptions,
+): AssertionError {
+  return new AssertionError(note ? `${note}\n${problem}` : problem, options);
 }

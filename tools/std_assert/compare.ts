@@ -1,6 +1,9 @@
 import nodeAssert from "node:assert";
 import { inspect, isDeepStrictEqual } from "node:util";
-import { AssertionError, withNote } from "./assertion_error.ts";
+import { failure } from "./assertion_error.ts";
+
+/** The default tolerance of `assertAlmostEquals`, as a share of `expected`. */
+const RELATIVE_TOLERANCE = 1e-7;
 
 /**
  * Returns true if two values are deeply equal. `0` equals `-0`, and `NaN`
@@ -12,40 +15,33 @@ export function equal(a: unknown, b: unknown): boolean {
 }
 
 /** Fails unless both values are deeply equal. */
-export function assertEquals<T>(actual: T, expected: T, msg?: string): void {
+export function assertEquals<T>(actual: T, expected: T, note?: string): void {
   if (equal(actual, expected)) return;
-  throw new AssertionError(
-    withNote(
-      `Values are not equal${noteBehind(msg)}\n${difference(actual, expected)}`,
-      undefined,
-    ),
-  );
+  throw failure(`The values differ:\n${difference(actual, expected)}`, note);
 }
 
 /** Fails if both values are deeply equal. */
-export function assertNotEquals<T>(actual: T, expected: T, msg?: string): void {
+export function assertNotEquals<T>(
+  actual: T,
+  expected: T,
+  note?: string,
+): void {
   if (!equal(actual, expected)) return;
-  throw new AssertionError(
-    withNote(
-      `Expected actual: ${show(actual)} not to be: ${show(expected)}`,
-      msg,
-    ),
-  );
+  throw failure(`Both values are ${show(actual)}`, note);
 }
 
 /** Fails unless `Object.is` returns true for both values. */
 export function assertStrictEquals<T>(
   actual: unknown,
   expected: T,
-  msg?: string,
+  note?: string,
 ): asserts actual is T {
   if (Object.is(actual, expected)) return;
-  const same = isDeepStrictEqual(actual, expected);
-  throw new AssertionError(
-    same
-      ? withNote("Values have the same structure but are not the same", msg)
-      : `Values are not strictly equal${noteBehind(msg)}\n` +
-        difference(actual, expected),
+  throw failure(
+    isDeepStrictEqual(actual, expected)
+      ? `The values are two copies of ${show(actual)}`
+      : `The values differ:\n${difference(actual, expected)}`,
+    note,
   );
 }
 
@@ -53,12 +49,10 @@ export function assertStrictEquals<T>(
 export function assertNotStrictEquals<T>(
   actual: T,
   expected: T,
-  msg?: string,
+  note?: string,
 ): void {
   if (!Object.is(actual, expected)) return;
-  throw new AssertionError(
-    withNote(`Expected "actual" to not be strictly: ${show(actual)}`, msg),
-  );
+  throw failure(`Both arguments are one and the same ${show(actual)}`, note);
 }
 
 /** Fails unless the numbers differ by at most `tolerance`. */
@@ -66,127 +60,101 @@ export function assertAlmostEquals(
   actual: number,
   expected: number,
   tolerance?: number,
-  msg?: string,
+  note?: string,
 ): void {
-  if (Object.is(actual, expected)) return;
-  const limit = tolerance ??
-    (Number.isFinite(expected) ? Math.abs(expected * 1e-7) : 1e-7);
-  if (Math.abs(expected - actual) <= limit) return;
-  throw new AssertionError(
-    withNote(`Expected actual: ${actual} to be close to ${expected}`, msg),
-  );
+  const limit = tolerance ?? Math.abs(expected) * RELATIVE_TOLERANCE;
+  const distance = equal(actual, expected) ? 0 : Math.abs(actual - expected);
+  if (distance === 0 || (distance < Infinity && distance <= limit)) return;
+  throw failure(`${actual} is more than ${limit} away from ${expected}`, note);
 }
 
 /** Fails unless `actual` contains every element of `expected`. */
 export function assertArrayIncludes<T>(
   actual: ArrayLike<T>,
   expected: ArrayLike<T>,
-  msg?: string,
+  note?: string,
 ): void {
   const have = Array.from(actual);
   const missing = Array.from(expected).filter((wanted) =>
     !have.some((value) => equal(value, wanted))
   );
   if (missing.length === 0) return;
-  throw new AssertionError(
-    withNote(
-      `Expected actual: ${show(have)} to include: ${show(missing)}`,
-      msg,
-    ),
-  );
+  throw failure(`${show(have)} lacks the elements ${show(missing)}`, note);
 }
 
 /** Fails unless `actual` has equal values for all properties of `expected`. */
 export function assertObjectMatch(
   actual: Record<PropertyKey, unknown>,
   expected: Record<PropertyKey, unknown>,
-  msg?: string,
+  note?: string,
 ): void {
-  assertEquals<unknown>(project(actual, expected), expected, msg);
+  assertEquals<unknown>(project(actual, expected), expected, note);
 }
 
 /** Fails unless `actual` contains `expected`. */
 export function assertStringIncludes(
   actual: string,
   expected: string,
-  msg?: string,
+  note?: string,
 ): void {
   if (actual.includes(expected)) return;
-  throw new AssertionError(
-    withNote(`Expected actual: "${actual}" to contain: "${expected}"`, msg),
-  );
+  throw failure(`The text lacks "${expected}":\n${actual}`, note);
 }
 
 /** Fails unless `actual` matches `expected`. */
 export function assertMatch(
   actual: string,
   expected: RegExp,
-  msg?: string,
+  note?: string,
 ): void {
   if (expected.test(actual)) return;
-  throw new AssertionError(
-    withNote(`Expected actual: "${actual}" to match: "${expected}"`, msg),
-  );
+  throw failure(`The text has no match for ${expected}:\n${actual}`, note);
 }
 
 /** Fails if `actual` matches `expected`. */
 export function assertNotMatch(
   actual: string,
   expected: RegExp,
-  msg?: string,
+  note?: string,
 ): void {
   if (!expected.test(actual)) return;
-  throw new AssertionError(
-    withNote(`Expected actual: "${actual}" to not match: "${expected}"`, msg),
-  );
+  throw failure(`The text has a match for ${expected}:\n${actual}`, note);
 }
 
 /** Fails unless `actual > expected`. */
-export function assertGreater<T>(actual: T, expected: T, msg?: string): void {
+export function assertGreater<T>(actual: T, expected: T, note?: string): void {
   if (actual > expected) return;
-  throw new AssertionError(
-    withNote(`Expect ${show(actual)} > ${show(expected)}`, msg),
-  );
+  throw failure(`${show(actual)} is not above ${show(expected)}`, note);
 }
 
 /** Fails unless `actual >= expected`. */
 export function assertGreaterOrEqual<T>(
   actual: T,
   expected: T,
-  msg?: string,
+  note?: string,
 ): void {
   if (actual >= expected) return;
-  throw new AssertionError(
-    withNote(`Expect ${show(actual)} >= ${show(expected)}`, msg),
-  );
+  throw failure(`${show(actual)} is not at least ${show(expected)}`, note);
 }
 
 /** Fails unless `actual < expected`. */
-export function assertLess<T>(actual: T, expected: T, msg?: string): void {
+export function assertLess<T>(actual: T, expected: T, note?: string): void {
   if (actual < expected) return;
-  throw new AssertionError(
-    withNote(`Expect ${show(actual)} < ${show(expected)}`, msg),
-  );
+  throw failure(`${show(actual)} is not below ${show(expected)}`, note);
 }
 
 /** Fails unless `actual <= expected`. */
 export function assertLessOrEqual<T>(
   actual: T,
   expected: T,
-  msg?: string,
+  note?: string,
 ): void {
   if (actual <= expected) return;
-  throw new AssertionError(
-    withNote(`Expect ${show(actual)} <= ${show(expected)}`, msg),
-  );
+  throw failure(`${show(actual)} is not at most ${show(expected)}`, note);
 }
 
 function show(value: unknown): string {
   return inspect(value, { depth: 8, breakLength: 100 });
-}
-
-function noteBehind(note: string | undefined): string {
-  return note === undefined ? "." : `: ${note}`;
 }
 
 function difference(actual: unknown, expected: unknown): string {

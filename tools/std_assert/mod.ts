@@ -1,7 +1,8 @@
 /**
- * A replacement for `@std/assert` when JSR cannot be reached. It has the same
- * names and results, and uses `node:assert`. `deno.offline.json` links this
- * package. `deno.json` uses the real one.
+ * Stands in for the interface of `@std/assert`, from the Deno standard library,
+ * when JSR cannot be reached. The same calls pass and fail, but the code and the
+ * messages are our own. `deno.offline.json` links this package, and `deno.json`
+ * uses the real one.
  *
  * @module
  */
@@ -30,7 +31,6 @@ export {
   assertInstanceOf,
   assertNotInstanceOf,
   fail,
-  unimplemented,
   unreachable,
 } from "./truth.ts";
 export {

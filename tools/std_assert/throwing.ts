@@ -1,4 +1,4 @@
-import { AssertionError, withNote } from "./assertion_error.ts";
+import { failure } from "./assertion_error.ts";
 
 /** An error class, which may be abstract. */
 // deno-lint-ignore no-explicit-any -- classes take any arguments
@@ -15,58 +15,52 @@ interface Wanted<E> {
  */
 export function assertIsError<E extends Error = Error>(
   error: unknown,
-  // deno-lint-ignore no-explicit-any -- as in the original signature
-  ErrorClass?: abstract new (...args: any[]) => E,
-  msgMatches?: string | RegExp,
-  msg?: string,
+  type?: ErrorConstructorLike<E>,
+  pattern?: string | RegExp,
+  note?: string,
 ): asserts error is E {
   checkError(error, {
-    type: ErrorClass,
-    includes: typeof msgMatches === "string" ? msgMatches : undefined,
-    note: msg,
+    type,
+    includes: typeof pattern === "string" ? pattern : undefined,
+    note,
   });
-  if (msgMatches instanceof RegExp && !msgMatches.test(messageOf(error))) {
-    throw new AssertionError(
-      withNote(
-        `Expected error message to match ${msgMatches}, but got ` +
-          `"${messageOf(error)}"`,
-        msg,
-      ),
+  if (pattern instanceof RegExp && !pattern.test(messageOf(error))) {
+    throw failure(
+      `The message has no match for ${pattern}:\n${messageOf(error)}`,
+      note,
     );
   }
 }
 
 /** Fails unless the function throws. Returns the thrown value. */
-export function assertThrows(fn: () => unknown, msg?: string): unknown;
+export function assertThrows(fn: () => unknown, note?: string): unknown;
 /** Fails unless the function throws the given error. Returns the error. */
 export function assertThrows<E extends Error = Error>(
   fn: () => unknown,
-  ErrorClass: ErrorConstructorLike<E>,
-  msgIncludes?: string,
-  msg?: string,
+  type: ErrorConstructorLike<E>,
+  text?: string,
+  note?: string,
 ): E;
 export function assertThrows<E extends Error = Error>(
   fn: () => unknown,
-  errorClassOrMsg?: ErrorConstructorLike<E> | string,
-  msgIncludes?: string,
-  msg?: string,
+  typeOrNote?: ErrorConstructorLike<E> | string,
+  text?: string,
+  note?: string,
 ): unknown {
-  const wanted = readWanted(errorClassOrMsg, msgIncludes, msg);
+  const wanted = readWanted(typeOrNote, text, note);
   try {
     fn();
   } catch (error) {
     checkThrown(error, wanted);
     return error;
   }
-  throw new AssertionError(
-    withNote("Expected function to throw", wanted.note),
-  );
+  throw failure("The function returned instead of throwing", wanted.note);
 }
 
 /** Fails unless the promise rejects. Resolves with the reason. */
 export function assertRejects(
   fn: () => PromiseLike<unknown>,
-  msg?: string,
+  note?: string,
 ): Promise<unknown>;
 /**
  * Fails unless the promise rejects with the given error. Resolves with the
@@ -74,23 +68,24 @@ export function assertRejects(
  */
 export function assertRejects<E extends Error = Error>(
   fn: () => PromiseLike<unknown>,
-  ErrorClass: ErrorConstructorLike<E>,
-  msgIncludes?: string,
-  msg?: string,
+  type: ErrorConstructorLike<E>,
+  text?: string,
+  note?: string,
 ): Promise<E>;
 export async function assertRejects<E extends Error = Error>(
   fn: () => PromiseLike<unknown>,
-  errorClassOrMsg?: ErrorConstructorLike<E> | string,
-  msgIncludes?: string,
-  msg?: string,
+  typeOrNote?: ErrorConstructorLike<E> | string,
+  text?: string,
+  note?: string,
 ): Promise<unknown> {
-  const wanted = readWanted(errorClassOrMsg, msgIncludes, msg);
+  const wanted = readWanted(typeOrNote, text, note);
   let promise: PromiseLike<unknown>;
   try {
     promise = fn();
   } catch (error) {
-    throw new AssertionError(
-      withNote("Function throws when expected to reject", wanted.note),
+    throw failure(
+      "The function threw before it returned a promise",
+      wanted.note,
       { cause: error },
     );
   }
@@ -100,19 +95,17 @@ export async function assertRejects<E extends Error = Error>(
     checkThrown(error, wanted);
     return error;
   }
-  throw new AssertionError(
-    withNote("Expected function to reject", wanted.note),
-  );
+  throw failure("The promise resolved instead of rejecting", wanted.note);
 }
 
 function readWanted<E>(
-  errorClassOrMsg: ErrorConstructorLike<E> | string | undefined,
+  typeOrNote: ErrorConstructorLike<E> | string | undefined,
   includes: string | undefined,
   note: string | undefined,
 ): Wanted<E> {
-  return typeof errorClassOrMsg === "string"
-    ? { type: undefined, includes: undefined, note: errorClassOrMsg }
-    : { type: errorClassOrMsg, includes, note };
+  return typeof typeOrNote === "string"
+    ? { type: undefined, includes: undefined, note: typeOrNote }
+    : { type: typeOrNote, includes, note };
 }
 
 /** Without a class, any thrown value passes, as in `@std/assert`. */
@@ -122,30 +115,23 @@ function checkThrown<E>(error: unknown, wanted: Wanted<E>): void {
 
 function checkError<E>(error: unknown, wanted: Wanted<E>): void {
   if (!(error instanceof Error)) {
-    throw new AssertionError(
-      withNote("A non-Error object was thrown or rejected", wanted.note),
-      { cause: error },
-    );
+    throw failure("The thrown value is not an Error", wanted.note, {
+      cause: error,
+    });
   }
   if (wanted.type !== undefined && !(error instanceof wanted.type)) {
-    throw new AssertionError(
-      withNote(
-        `Expected error to be instance of "${wanted.type.name}", but was ` +
-          `"${error.constructor.name}" with message "${error.message}"`,
-        wanted.note,
-      ),
+    throw failure(
+      `The error has the class ${error.constructor.name}, not ${wanted.type.name}:\n${error.message}`,
+      wanted.note,
       { cause: error },
     );
   }
   if (
     wanted.includes !== undefined && !error.message.includes(wanted.includes)
   ) {
-    throw new AssertionError(
-      withNote(
-        `Expected error message to include "${wanted.includes}", but got ` +
-          `"${error.message}"`,
-        wanted.note,
-      ),
+    throw failure(
+      `The message lacks "${wanted.includes}":\n${error.message}`,
+      wanted.note,
       { cause: error },
     );
   }

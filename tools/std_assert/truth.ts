@@ -1,74 +1,59 @@
-import { AssertionError, withNote } from "./assertion_error.ts";
+import { AssertionError, failure } from "./assertion_error.ts";
 
 /** Any class, including abstract ones. */
 // deno-lint-ignore no-explicit-any -- classes take any arguments
 type AnyConstructor<T> = abstract new (...args: any[]) => T;
 
 /** Fails unless the value is truthy. */
-export function assert(expr: unknown, msg: string = ""): asserts expr {
-  if (!expr) throw new AssertionError(msg);
+export function assert(value: unknown, note?: string): asserts value {
+  if (!value) throw new AssertionError(note ?? "The condition is false");
 }
 
 /** Fails unless the value is falsy. */
-export function assertFalse(expr: unknown, msg: string = ""): void {
-  if (expr) throw new AssertionError(msg);
+export function assertFalse(value: unknown, note?: string): void {
+  if (value) throw new AssertionError(note ?? "The condition is true");
 }
 
 /** Fails if the value is `null` or `undefined`. */
 export function assertExists<T>(
   actual: T,
-  msg?: string,
+  note?: string,
 ): asserts actual is NonNullable<T> {
   if (actual !== undefined && actual !== null) return;
-  throw new AssertionError(
-    withNote(`Expected actual: "${actual}" to not be null or undefined`, msg),
-  );
+  throw failure(`The value is ${actual}`, note);
 }
 
 /** Fails unless the value is an instance of the class. */
 export function assertInstanceOf<T>(
   actual: unknown,
-  expectedType: AnyConstructor<T>,
-  msg?: string,
+  type: AnyConstructor<T>,
+  note?: string,
 ): asserts actual is T {
-  if (actual instanceof expectedType) return;
-  throw new AssertionError(
-    withNote(
-      `Expected object to be an instance of "${expectedType.name}" but was ` +
-        `"${describeType(actual)}"`,
-      msg,
-    ),
+  if (actual instanceof type) return;
+  throw failure(
+    `The value has the type ${describeType(actual)}, not ${type.name}`,
+    note,
   );
 }
 
 /** Fails if the value is an instance of the class. */
 export function assertNotInstanceOf<T, U>(
   actual: T,
-  unexpectedType: AnyConstructor<U>,
-  msg?: string,
+  type: AnyConstructor<U>,
+  note?: string,
 ): asserts actual is Exclude<T, U> {
-  if (!(actual instanceof unexpectedType)) return;
-  throw new AssertionError(
-    withNote(
-      `Expected object to not be an instance of "${unexpectedType.name}"`,
-      msg,
-    ),
-  );
+  if (!(actual instanceof type)) return;
+  throw failure(`The value has the type ${type.name}`, note);
 }
 
 /** Always fails. */
-export function fail(msg?: string): never {
-  throw new AssertionError(withNote("Failed assertion", msg));
-}
-
-/** Marks code that is not written yet. Always fails. */
-export function unimplemented(msg?: string): never {
-  throw new AssertionError(withNote("Unimplemented", msg));
+export function fail(note?: string): never {
+  throw failure("The test called fail()", note);
 }
 
 /** Marks code that must not run. Always fails. */
-export function unreachable(msg?: string): never {
-  throw new AssertionError(withNote("Unreachable", msg));
+export function unreachable(note?: string): never {
+  throw failure("The test reached code that must not run", note);
 }
 
 function describeType(value: unknown): string {
