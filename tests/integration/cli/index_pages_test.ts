@@ -37,6 +37,12 @@ async function find(member: Member, index: string, prefix = "") {
   return (await listJson(member, ...args)).map(({ key }) => key[1]);
 }
 
+/** Asks the admin API for a page. The query starts with the index's name. */
+function getPage(cluster: Cluster, query: string) {
+  const app = adminApp(cluster.member(1), { insecure: true });
+  return call(app, `GET /data/rows?table=mails&index=${query}`);
+}
+
 describe("balsa data --index", () => {
   it("filters by first values of every type", () =>
     withMails([
@@ -66,22 +72,40 @@ describe("balsa data --index", () => {
       assertMatch(await operate(member, "data"), /mails +4 +.*byTo.*bySent/);
     }));
 
-  it("bounds its pages, and continues among equal values after a deletion", () =>
+  it("lists every row of an index that spans several pages once", () =>
     withMails(Array(1_100).fill({}), async (cluster) => {
-      const member = cluster.member(1);
-      const app = adminApp(member, { insecure: true });
-      const get = async (query: string) =>
-        (await call(app, `GET /data/rows?table=mails&index=${query}`)).json;
-      const { next, remaining, rows } = await get("bySent&prefix=a&limit=999");
-      assertEquals([rows.length, remaining], [500, 50]);
-      const { etag, key } = rows.at(-1);
+      const numbers = await find(cluster.member(1), "byTo");
+      assertEquals(numbers.sort((a, b) => a - b), [...Array(1_100).keys()]);
+    }));
+
+  it("limits a page to 500 rows", () =>
+    withMails(Array(550).fill({}), async (cluster) => {
+      const { json } = await getPage(cluster, "byTo&limit=999");
+      assertEquals([json.rows.length, json.remaining], [500, 50]);
+    }));
+
+  it("limits a page by the size of its rows, not of their index entries", () =>
+    withMails(Array(2).fill({ text: "x".repeat(100_000) }), async (cluster) => {
+      const { json } = await getPage(cluster, "byTo");
+      assertEquals([json.rows.length, json.remaining], [1, 1]);
+    }));
+
+  it("continues among equal values after a page's last row is deleted", () =>
+    withMails(Array(8).fill({}), async (cluster) => {
+      const { json } = await getPage(cluster, "bySent&prefix=a&limit=2");
+      const { etag, key } = json.rows.at(-1);
       const repair = { action: "delete", table: "mails", key, etag };
+      const app = adminApp(cluster.member(1), { insecure: true });
       assertEquals((await call(app, "POST /data/repair", repair)).status, 200);
-      const rest = await get(`bySent&prefix=a&after=${next}`);
-      assertEquals(
-        [rest.rows[0].key, rest.rows.length, rest.next],
-        [["a", 1_000], 50, undefined],
-      );
+
+      const rest = await getPage(cluster, `bySent&prefix=a&after=${json.next}`);
+      const keys = rest.json.rows.map((row: { key: unknown }) => row.key);
+      assertEquals([keys, rest.json.next], [[["a", 4], ["a", 6]], undefined]);
+    }));
+
+  it("refuses a cursor that is damaged, or from another index or prefix", () =>
+    withMails(Array(8).fill({}), async (cluster) => {
+      const { next } = (await getPage(cluster, "bySent&prefix=a&limit=2")).json;
       for (
         const query of [
           `bySent&prefix=b&after=${next}`,
@@ -90,15 +114,8 @@ describe("balsa data --index", () => {
           "bySent&prefix=a&after=test",
         ]
       ) {
-        const path = `GET /data/rows?table=mails&index=${query}`;
-        assertEquals((await call(app, path)).status, 400, query);
+        assertEquals((await getPage(cluster, query)).status, 400, query);
       }
-      assertEquals(new Set(await find(member, "byTo")).size, 1_099);
-      // The entries are small, but the limit is on the rows.
-      const large = { to: "x", isSent: true, text: "x".repeat(100_000) };
-      await member.commands.put([[["c", 1], large], [["c", 2], large]]);
-      const page = await get("byTo&prefix=x");
-      assertEquals([page.rows.length, page.remaining], [1, 1]);
     }));
 
   it("says why it cannot use an index", () =>

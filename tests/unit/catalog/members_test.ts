@@ -129,9 +129,17 @@ describe("the groups of a catalog", () => {
     withHosts(3, async (hosts) => {
       const [{ catalog }, ...others] = await hosts.startAll(() => WITH_WITNESS);
       const group = await catalog.create("a");
+      await untilMembers(group, [1, 2, 3]);
       for (const { host } of others) await host.stop();
+      await until(() => group.status().leader === null);
+      const error = await assertRejects(() => put(group, "refused"), RaftError);
+      assertEquals(error.outcome, "notAppended");
+
       await hosts.start(3, WITH_WITNESS);
       await put(group, "served");
+      assertEquals(group.status().leader, 1);
+      assertEquals(await has(group, "served"), true);
+      assertEquals(await has(group, "refused"), false);
     }));
 
   it("readmit and remove hosts while another one never returns", () =>

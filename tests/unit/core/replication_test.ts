@@ -1,11 +1,5 @@
 import { describe, it } from "node:test";
-import {
-  assert,
-  assertEquals,
-  assertExists,
-  assertNotEquals,
-  assertThrows,
-} from "@std/assert";
+import { assert, assertEquals, assertExists, assertThrows } from "@std/assert";
 import type { Load } from "../../../src/core/mod.ts";
 import {
   bytes,
@@ -354,7 +348,13 @@ describe("replication", () => {
       type: "dropped",
       reason: "noLeader",
     });
-    assertNotEquals(cluster.node(1).lastIndex, 1);
+    assertEquals(cluster.node(1).lastIndex, 0);
+
+    // The member does not keep the proposal for the next leader either.
+    cluster.elect(2);
+    cluster.node(1).propose([bytes("b")]);
+    cluster.settle();
+    assertEquals(commands(cluster.member(1).applied), ["b"]);
   });
 
   it("tells all followers the commit index without further writes (H31)", () => {
