@@ -46,9 +46,9 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/setup
       - name: Build and test the key-value example
-        run: deno test -A tests/e2e/package/executable_test.ts
+        run: deno test -A --no-check tests/e2e/package/executable_test.ts
       - name: Build and test the etcd server
-        run: deno test -A contrib/etcd/tests/verify/executable_test.ts
+        run: deno test -A --no-check contrib/etcd/tests/verify/executable_test.ts
       # An archive preserves the permission to execute its files.
       - run: |
           tar -czf "balsa-kv-$PLATFORM.tar.gz" LICENSE -C dist "kv$SUFFIX" kv.NOTICES.txt

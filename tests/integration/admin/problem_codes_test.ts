@@ -1,3 +1,4 @@
+// @ts-check
 /** Provokes every problem code, and compares the log, the CLI and the dashboard. */
 import { chmodSync } from "node:fs";
 import process from "node:process";

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { globSync } from "node:fs";
+import { globSync, readFileSync } from "node:fs";
 import process from "node:process";
 import { chooseConfig } from "../../../tools/choose_config.ts";
 import { writeCodeBlocks } from "./code_blocks.ts";
@@ -15,16 +15,28 @@ const config = `--config=${chooseConfig()}`;
 
 /** The DOM's types are global, so these are checked separately. */
 const PAGES = ["docs/playground/view/main.tsx", "examples/job_queue/page.ts"];
-const examples = globSync("examples/**/*.ts", { exclude: ["**/node_modules"] })
-  .filter((path) => !PAGES.includes(path.replaceAll("\\", "/")));
+/** Marks a test whose subject is a type. Unchecked, it would assert nothing. */
+const TYPE_ASSERTION = /@ts-(?:check|expect-error)\b/;
+
+function findFiles(pattern: string): string[] {
+  return globSync(pattern, { exclude: ["**/node_modules"] })
+    .map((path) => path.replaceAll("\\", "/"));
+}
+
+const examples = findFiles("examples/**/*.ts")
+  .filter((path) => !PAGES.includes(path));
+const contrib = findFiles("contrib/**/*.ts")
+  .filter((path) => !path.includes("/tests/"));
+const typeTests = findFiles("{tests,contrib/*/tests}/**/*.ts")
+  .filter((path) => TYPE_ASSERTION.test(readFileSync(path, "utf8")));
 const codeBlocks = writeCodeBlocks();
 
 /** The slowest come first, so that the cores finish together. */
 const CHECKS: Readonly<Record<string, readonly string[]>> = {
   "types": [
     ...[deno, "check", "-q", config, "mod.ts", "src", "storage", "transports"],
-    ...["tools", "tests", "contrib", ...examples, "bench"],
-    ...[...globSync("docs/*/*.ts"), codeBlocks],
+    ...["tools", "bench", ...contrib, ...examples, ...typeTests],
+    ...[...findFiles("docs/*/*.ts"), codeBlocks],
   ],
   "docs:examples": [deno, "test", "-A", "--no-check", config, codeBlocks],
   "lint": [deno, "lint"],

@@ -1,3 +1,4 @@
+// @ts-check
 /**
  * Golden bytes of the wire format. If a change breaks this test, the format has
  * changed and needs a new protocol version.

@@ -1,3 +1,4 @@
+// @ts-check
 /**
  * Tests of frames: limits, ownership and splitting (H15, H121, H122,
  * H132-H136).

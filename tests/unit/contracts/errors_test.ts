@@ -1,3 +1,4 @@
+// @ts-check
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { isRaftError, RaftError } from "../../../src/contracts/errors.ts";

@@ -1,3 +1,4 @@
+// @ts-check
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import {

@@ -1,3 +1,4 @@
+// @ts-check
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { drawOptions } from "../../../src/simulator/options/draw_options.ts";

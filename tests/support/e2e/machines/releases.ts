@@ -1,3 +1,4 @@
+// @ts-check
 /**
  * The releases of a small bank, and the other programs of `service.ts`.
  *

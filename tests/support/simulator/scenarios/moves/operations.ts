@@ -1,3 +1,4 @@
+// @ts-check
 /**
  * Everything that can happen to a catalog, and the pairs of these operations
  * that a campaign has to reach.
