@@ -7,19 +7,19 @@ import { parseArgs } from "node:util";
 import type { Level } from "./compare.ts";
 
 /** The usage line, printed after a wrong command line. */
-export const USAGE = "usage: deno task conformance [DIR] [--level 1|2|3]";
+export const USAGE = "usage: deno task conformance DIR [--level 1|2|3]";
 
 /** The parsed command line. */
 export interface ConformanceArguments {
-  /** The folder of the kit; `undefined` for the kit in this project. */
-  readonly folder: string | undefined;
+  /** The folder of the kit. */
+  readonly folder: string;
   readonly level: Level;
 }
 
 /**
  * Parses the command line.
  *
- * @throws {TypeError} If an argument is unknown or wrong.
+ * @throws {TypeError} If an argument is missing, unknown or wrong.
  */
 export function parseArguments(words: readonly string[]): ConformanceArguments {
   const { positionals, values } = parseArgs({
@@ -28,6 +28,9 @@ export function parseArguments(words: readonly string[]): ConformanceArguments {
     options: { level: { type: "string", default: "3" } },
   });
   const [folder, ...others] = positionals;
+  if (folder === undefined) {
+    throw new TypeError("Cannot run the kit: DIR, its folder, is missing");
+  }
   if (others.length > 0) {
     throw new TypeError(
       `Cannot run the kit: expected one folder, found ${

@@ -1,6 +1,6 @@
 /**
  * Compares the effects of a step with the expectations of the kit. There are
- * three levels: 1 state, 2 replication, 3 trace (section 5 of `kit/README.md`).
+ * three levels: 1 state, 2 replication, 3 trace.
  *
  * @module
  */

@@ -1,7 +1,6 @@
 /**
- * Runs `confchange/*.txt`, the cases for configuration changes (section 3 of
- * `kit/README.md`). Each case of a file starts with the result of the previous
- * one.
+ * Runs `confchange/*.txt`, the cases for configuration changes. Each case of a
+ * file starts with the result of the previous one.
  *
  * @module
  */

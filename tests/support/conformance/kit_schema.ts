@@ -1,5 +1,5 @@
 /**
- * Checks that JSON files have the structure of `kit/schema.json`. Unknown keys
+ * Checks that JSON files have the structure of a kit's files. Unknown keys
  * are errors, because an expectation under an unknown key would never be
  * checked.
  *
@@ -312,7 +312,8 @@ export function parseTableFile(value: unknown): TableFile {
   return parse(tableFile, value);
 }
 
-function parse<T>(schema: z.ZodType<T>, value: unknown): T {
+/** @throws {TypeError} If `value` does not fit the schema. */
+export function parse<T>(schema: z.ZodType<T>, value: unknown): T {
   const result = schema.safeParse(value);
   if (result.success) return result.data;
   const issue = result.error.issues[0];

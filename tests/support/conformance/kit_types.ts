@@ -1,6 +1,5 @@
 /**
- * The types of the data in the kit's files, as `kit/README.md` and
- * `kit/schema.json` define them.
+ * The types of the data in a kit's files.
  *
  * @module
  */

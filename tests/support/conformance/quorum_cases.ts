@@ -1,7 +1,7 @@
 /**
  * Runs `quorum/*.txt`: the commit index and the vote result of majorities and
  * joint majorities. Also checks that equivalent inputs have the same commit
- * index. See section 2 of `kit/README.md`.
+ * index.
  *
  * @module
  */

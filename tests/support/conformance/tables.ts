@@ -1,7 +1,6 @@
 /**
- * Runs `tables/*.json`, the tables that test the core row by row (section 9
- * of `kit/README.md`). The functions are internal, so this file calls them
- * directly.
+ * Runs `tables/*.json`, the tables that test the core row by row. The
+ * functions are internal, so this file calls them directly.
  *
  * @module
  */
@@ -18,6 +17,7 @@ import { Raft } from "../../../src/core/raft.ts";
 import { RaftLog } from "../../../src/core/raft_log.ts";
 import { TermRuns } from "../../../src/core/term_runs.ts";
 import { type Difference, firstListedDifference } from "./difference.ts";
+import { parse } from "./kit_schema.ts";
 
 const n = z.int().min(0);
 const state = z.enum(["probe", "replicate", "snapshot"]);
@@ -33,7 +33,7 @@ const progress = z.object({
 type Function = (row: unknown) => object;
 
 function bind<T>(inputs: z.ZodType<T>, compute: (row: T) => object): Function {
-  return (row) => compute(inputs.parse(row));
+  return (row) => compute(parse(inputs, row));
 }
 
 const FUNCTIONS: Readonly<Record<string, Function>> = {

@@ -1,6 +1,6 @@
 /**
- * Parses the kit's txt files (section 1 of `kit/README.md`). Each case has a
- * directive, its input, four dashes, and the expected output.
+ * Parses a kit's txt files. Each case has a directive, its input, four dashes,
+ * and the expected output.
  *
  * @module
  */

@@ -10,7 +10,7 @@ import type { Shard } from "./mutant.ts";
 export const USAGE: string = `deno task mutants [ID…]
 
 Injects deliberate bugs into a copy of the library, one at a time, and reports
-which check detects each: the conformance kit, a test or the simulator.
+which check detects each: a test or the simulator.
 
   ID…           only these mutants
   --shard I/N   only every Nth mutant, starting with the Ith

@@ -5,7 +5,7 @@
  * @module
  */
 import { type Mutant, StalePatchError } from "./mutant.ts";
-import { type Check, planChecks, type Tier } from "./plan.ts";
+import { type Check, planChecks, planDetection, type Tier } from "./plan.ts";
 import { type Failure, InvalidResultError, runCheck } from "./suites.ts";
 import { Workshop } from "./workshop.ts";
 
@@ -70,6 +70,11 @@ async function evaluate(
   baselines: Baselines,
 ): Promise<Result> {
   try {
+    if (await escapesCheckers(shop, mutant, baselines)) {
+      const message =
+        `the simulator's checkers do not detect that ${mutant.what}`;
+      return { outcome: "survived", message };
+    }
     const plan = planChecks({ ...mutant, files: shop.become(mutant) }, seeds);
     for (const tier of ["ci", "verify"] as const) {
       for (const check of plan[tier]) {
@@ -88,6 +93,21 @@ async function evaluate(
     }
     throw error;
   }
+}
+
+/** Returns true if the simulator must detect the mutant, but does not. */
+async function escapesCheckers(
+  shop: Workshop,
+  mutant: Mutant,
+  baselines: Baselines,
+): Promise<boolean> {
+  const check = planDetection(mutant);
+  if (check === undefined) return false;
+  shop.become(mutant);
+  const failure = await runCheck(shop.folder, check);
+  if (failure === undefined) return true;
+  await checkOriginal(shop, failure.check, baselines);
+  return false;
 }
 
 /** @throws {InvalidResultError} If the check also fails without a mutant. */

@@ -6,6 +6,7 @@
  */
 import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
+import type { SimOverrides } from "../../../src/simulator/mod.ts";
 import type { ScenarioName } from "../simulator/scenarios.ts";
 
 /** Replaces a text in one source file. */
@@ -16,6 +17,14 @@ export interface Patch {
   readonly find: string;
   /** The new text. */
   readonly replace: string;
+}
+
+/** How the simulator's own checkers detect a bug. */
+export interface Detection {
+  /** The kind of failure that they report. */
+  readonly kind: "liveness" | "safety";
+  /** Options with which fewer seeds reach the bug. */
+  readonly overrides?: SimOverrides;
 }
 
 /** One deliberate bug. */
@@ -37,6 +46,11 @@ export interface Mutant {
   readonly tests?: readonly string[] | undefined;
   /** The only scenario of the simulator that runs the code with the bug. */
   readonly scenario?: ScenarioName | undefined;
+  /**
+   * Makes the mutant a test of the simulator: it survives unless the checkers
+   * also detect it, without help from the core's own `check()`.
+   */
+  readonly checkers?: Detection | undefined;
   /** The replacements that create the bug. All of them are applied. */
   readonly patches: readonly Patch[];
 }

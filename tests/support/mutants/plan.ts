@@ -9,7 +9,7 @@ import {
   CAMPAIGN_SCENARIOS,
   type ScenarioName,
 } from "../simulator/scenarios.ts";
-import type { Mutant } from "./mutant.ts";
+import type { Detection, Mutant } from "./mutant.ts";
 
 /** A mutant, with the paths of the files that its patches change. */
 export interface LocatedMutant extends Mutant {
@@ -35,11 +35,12 @@ export interface SimulatorCheck {
    * real connections and the real log. Otherwise, the scenario with this name.
    */
   readonly runs: "main" | "real" | ScenarioName;
+  /** If set, only this failure counts, and the core does not check itself. */
+  readonly checkers?: Detection;
 }
 
 /** Something that can fail because of a mutant. Each runs in its own process. */
 export type Check =
-  | { readonly suite: "conformance" }
   | TestCheck
   | SimulatorCheck;
 
@@ -56,6 +57,28 @@ const REAL_PARTS = /^(storage\/(common|wal)|transports\/link)\//;
 /** The folders in `src` whose mutants need not name their tests. */
 const TESTED_BY_FOLDER = /^src\/(catalog|core|durable_object|rsm|sqlite)\//;
 
+/** One group of three members and a short run. */
+const SHORT_RUN = { ticks: 600, members: 3, groups: 1 };
+
+/** The number of short runs in which the checkers must detect a mutant. */
+const CHECKER_SEEDS = 60;
+
+/** Returns the runs that must fail even if another check kills the mutant. */
+export function planDetection(
+  { checkers }: Mutant,
+): SimulatorCheck | undefined {
+  if (checkers === undefined) return undefined;
+  const overrides = { ...SHORT_RUN, ...checkers.overrides };
+  return {
+    suite: "simulator",
+    runs: "main",
+    from: 1,
+    through: CHECKER_SEEDS,
+    stride: 1,
+    checkers: { ...checkers, overrides },
+  };
+}
+
 /** Returns the checks of each tier, the cheapest first. */
 export function planChecks(
   mutant: LocatedMutant,
@@ -63,7 +86,6 @@ export function planChecks(
 ): Record<Tier, Check[]> {
   const ci: Check[] = [];
   const verify: Check[] = [];
-  if (touches(mutant, /^src\/core\//)) ci.push({ suite: "conformance" });
   for (const path of selectTests(mutant)) {
     if (findTier(path) !== "verify") {
       ci.push({ suite: "tests", path, effort: "default" });

@@ -27,8 +27,6 @@ export function describeSum(verdicts: readonly Verdict[]): string {
 
 function describeCheck(check: Check): string {
   switch (check.suite) {
-    case "conformance":
-      return "the conformance kit";
     case "tests":
       return check.path;
     case "simulator":

@@ -1,5 +1,5 @@
 /**
- * Runs the conformance kit, the tests or the simulator in a copy of the project.
+ * Runs the tests or the simulator in a copy of the project.
  *
  * @module
  */
@@ -43,24 +43,11 @@ export function runCheck(
   check: Check,
 ): Promise<Failure | undefined> {
   switch (check.suite) {
-    case "conformance":
-      return runConformance(folder);
     case "tests":
       return runTests(folder, check);
     case "simulator":
       return runSimulator(folder, check);
   }
-}
-
-async function runConformance(folder: string): Promise<Failure | undefined> {
-  const main = "tests/verify/conformance/main.ts";
-  const { output } = await runDeno(folder, ["run", main]);
-  // The kit prints only when it finishes, so a crash and a load error look the
-  // same here. Ignore both: the later checks can tell them apart.
-  const message = /^FAILED (.*)/m.exec(output)?.[1];
-  return message === undefined
-    ? undefined
-    : { check: { suite: "conformance" }, message };
 }
 
 async function runTests(
@@ -106,9 +93,15 @@ async function runSimulator(
   if (problem === undefined) return undefined;
   const seed = output.match(/(?<=^seed )\d+$/gm)?.map(Number).at(-1);
   if (seed === undefined) throw loadError(output);
+  const message = /^FAILED (.*)/m.exec(output)?.[1];
+  if (message === undefined && check.checkers !== undefined) {
+    throw new InvalidResultError(
+      `Seed ${seed} ended without a verdict of the checkers: ${problem}`,
+    );
+  }
   return {
     check: { ...check, from: seed, through: seed },
-    message: /^FAILED (.*)/m.exec(output)?.[1] ?? problem,
+    message: message ?? problem,
   };
 }
 

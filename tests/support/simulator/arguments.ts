@@ -24,7 +24,6 @@ export const USAGE: string =
     SCENARIO_NAMES.join(", ")
   } (default: every
                  tenth seed runs all but sqlite after its main run)
-  --bug NAME     enable a deliberate bug; --bug list prints all of them
   --shrink       search for a smaller run with the first failure
   --trace FILE   with --seed: record the run as lines of JSON
 
@@ -38,7 +37,6 @@ export interface SimArguments {
   /** Fixed values for some options. The seed determines the others. */
   readonly overrides: BuiltinOverrides;
   readonly workers: number;
-  readonly bug: string | undefined;
   /** The state machine. */
   readonly machine: "kv" | "lists";
   /** The only scenario to run. */
@@ -55,8 +53,7 @@ export type SeedChoice =
   | { readonly type: "one"; readonly seed: number }
   | { readonly type: "range"; readonly from: number; readonly through: number }
   | { readonly type: "trace"; readonly path: string }
-  | { readonly type: "help" }
-  | { readonly type: "bugs" };
+  | { readonly type: "help" };
 
 const OPTIONS = {
   seed: { type: "string" },
@@ -67,7 +64,6 @@ const OPTIONS = {
   workers: { type: "string", default: "2" },
   machine: { type: "string", default: "lists" },
   scenario: { type: "string" },
-  bug: { type: "string" },
   shrink: { type: "boolean", default: false },
   trace: { type: "string" },
   share: { type: "string" },
@@ -83,12 +79,11 @@ type Values = ReturnType<
  */
 export function parseArguments(words: readonly string[]): SimArguments {
   const { values } = parseArgs({ args: [...words], options: OPTIONS });
-  const { bug, trace, shrink } = values;
+  const { trace, shrink } = values;
   return {
     seeds: chooseSeeds(values),
     overrides: parseOverrides(values.options, values.ticks),
     workers: parseCount("workers", values.workers),
-    bug,
     machine: parseMachine(values),
     scenario: parseScenario(values),
     trace,
@@ -99,7 +94,6 @@ export function parseArguments(words: readonly string[]): SimArguments {
 
 function chooseSeeds(values: Values): SeedChoice {
   if (values.help) return { type: "help" };
-  if (values.bug === "list") return { type: "bugs" };
   const { seed, seeds, replay: trace } = values;
   const given = [seed, seeds, trace].filter((one) => one !== undefined);
   if (given.length !== 1) {
@@ -148,7 +142,7 @@ function parseMachine(
 }
 
 function parseScenario(values: Values): ScenarioName | undefined {
-  const { bug, replay, scenario, trace } = values;
+  const { replay, scenario, trace } = values;
   if (scenario === undefined) return undefined;
   const name = SCENARIO_NAMES.find((one) => one === scenario);
   if (name === undefined) {
@@ -158,9 +152,9 @@ function parseScenario(values: Values): ScenarioName | undefined {
       }`,
     );
   }
-  if ((bug ?? replay ?? trace) === undefined) return name;
+  if ((replay ?? trace) === undefined) return name;
   throw new TypeError(
-    "Cannot run a scenario with --bug, --replay or --trace: they only support the main run",
+    "Cannot run a scenario with --replay or --trace: they only support the main run",
   );
 }
 

@@ -5,13 +5,9 @@
  */
 import { resolve } from "node:path";
 import process from "node:process";
-import { entropicRandom } from "../../../src/util/random.ts";
 import { parseArguments, USAGE } from "../../support/conformance/arguments.ts";
 import { KitError, readKit } from "../../support/conformance/kit_files.ts";
 import { type Outcome, runKit } from "../../support/conformance/run_kit.ts";
-import { runStatistics } from "../../support/conformance/statistics.ts";
-
-const OWN_FOLDER = "tests/support/conformance/kit";
 
 const EXIT = { passed: 0, failed: 1, unusable: 2 } as const;
 
@@ -20,12 +16,8 @@ process.exitCode = await main(process.argv.slice(2));
 async function main(words: readonly string[]): Promise<number> {
   try {
     const { folder, level } = parseArguments(words);
-    const files = await readKit(
-      folder === undefined ? OWN_FOLDER : resolve(callersFolder(), folder),
-    );
-    const outcomes = [...runKit(files, level)];
-    if (folder === undefined) outcomes.push(...runStatistics(entropicRandom()));
-    return report(outcomes);
+    const files = await readKit(resolve(callersFolder(), folder));
+    return report([...runKit(files, level)]);
   } catch (error) {
     if (error instanceof TypeError) console.error(`${error.message}\n${USAGE}`);
     else if (error instanceof KitError) console.error(error.message);

@@ -47,11 +47,22 @@ describe("runCampaign() (H140)", () => {
       })),
       replaceVote("raft.vote = message.from + 0;"),
     ], [
-      /^killed .* by the conformance kit/,
+      /^killed .* by tests\/unit\/core/,
       /^killed .* by tests\/unit\/host\/feed\/feed_test.ts/,
       /^killed .* by seed \d \(main\): durableBeforeSent/,
       /^SURVIVED/,
     ]));
+
+  it("lets a mutant survive its tests if the simulator's checkers must detect it, and report another kind of failure", () =>
+    assertVerdicts(
+      chooseMutants(MUTANTS, ["ack-before-durable"]).flatMap((mutant) =>
+        (["safety", "liveness"] as const).map((kind) => ({
+          ...mutant,
+          checkers: { kind, overrides: { ticks: 100 } },
+        }))
+      ),
+      [/^killed/, /^SURVIVED .* the simulator's checkers do not detect/],
+    ));
 
   it("does not count a mutant that fails to load or uses an unknown name", () => {
     const find = "/**\n * Checks the tokens";

@@ -6,25 +6,29 @@
  * @module
  */
 import process from "node:process";
+import { RawNode } from "../../../src/core/raw_node.ts";
 import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
 import { REAL_PARTS } from "../../support/simulator/real_links.ts";
 import { simulateNamed } from "../../support/simulator/scenarios.ts";
 import type { SimulatorCheck } from "../../support/mutants/plan.ts";
 import { runBuiltin } from "../../support/simulator/run_builtin.ts";
 
-const { from, through, stride, runs }: SimulatorCheck = JSON.parse(
+const { from, through, stride, runs, checkers }: SimulatorCheck = JSON.parse(
   process.argv[2] ?? "",
 );
+
+if (checkers !== undefined) RawNode.prototype.check = () => {};
 
 for (let seed = from; seed <= through; seed++) {
   if (seed % stride !== 0) continue;
   if (runs === "real" && !drawOptions(seed).host.realParts) continue;
   console.log(`seed ${seed}`);
-  const options = { seed, parts: REAL_PARTS };
+  const options = { seed, overrides: checkers?.overrides, parts: REAL_PARTS };
   const { failure } = runs === "main" || runs === "real"
     ? await runBuiltin(options)
     : await simulateNamed(runs, options);
   if (failure === undefined) continue;
+  if (checkers !== undefined && failure.kind !== checkers.kind) continue;
   console.log(`FAILED ${failure.check ?? failure.kind}: ${failure.message}`);
   console.log(failure.cause);
   process.exit(1);

@@ -1,6 +1,6 @@
 /**
- * `deno task mutants`: checks that the conformance kit, the simulator and the
- * tests find deliberate bugs.
+ * `deno task mutants`: checks that the simulator and the tests find deliberate
+ * bugs.
  *
  * @module
  */

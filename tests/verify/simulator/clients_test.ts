@@ -7,7 +7,7 @@ import type { CheckName } from "../../../src/simulator/base/violation.ts";
 import { type SimOverrides, simulate } from "../../../src/simulator/mod.ts";
 import { adding } from "../../support/simulator/adder.ts";
 import { findFailure } from "../../support/simulator/fixtures.ts";
-import { replace } from "../../support/simulator/bugs.ts";
+import { replace } from "../../support/simulator/replace.ts";
 import { runBuiltin } from "../../support/simulator/run_builtin.ts";
 
 /** Clients that write one command at a time, without sessions. */

@@ -4,7 +4,7 @@ import { LocalGroup } from "../../../src/host/local_group.ts";
 import { Tombstones } from "../../../src/host/startup/tombstones.ts";
 import type { ProtocolFaultKind } from "../../../src/simulator/options/options.ts";
 import { findFailure } from "../../support/simulator/fixtures.ts";
-import { replace } from "../../support/simulator/bugs.ts";
+import { replace } from "../../support/simulator/replace.ts";
 import {
   type BuiltinOverrides,
   runBuiltin,

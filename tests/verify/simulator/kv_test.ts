@@ -3,7 +3,7 @@ import { assert, assertEquals, assertMatch } from "@std/assert";
 import { type KvCommand, KvMachine } from "../../../src/machines/kv/mod.ts";
 import { simulate } from "../../../src/simulator/mod.ts";
 import { findFailure } from "../../support/simulator/fixtures.ts";
-import { replace as replaceMethod } from "../../support/simulator/bugs.ts";
+import { replace as replaceMethod } from "../../support/simulator/replace.ts";
 import { simulateKv } from "../../support/simulator/kv/run.ts";
 import { REAL_PARTS } from "../../support/simulator/real_links.ts";
 

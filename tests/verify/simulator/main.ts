@@ -17,7 +17,6 @@ import {
   type SimArguments,
   USAGE,
 } from "../../support/simulator/arguments.ts";
-import { BUGS, runSeed, startBug } from "../../support/simulator/bugs.ts";
 import {
   type CampaignSummary,
   reportOf,
@@ -27,6 +26,7 @@ import {
   summarize,
   withScenarios,
 } from "../../support/simulator/campaign.ts";
+import { simulateKv } from "../../support/simulator/kv/run.ts";
 import { REAL_PARTS } from "../../support/simulator/real_links.ts";
 import {
   addMarks,
@@ -34,7 +34,11 @@ import {
   MOVES_MARKS,
 } from "../../support/simulator/marks.ts";
 import { recordTrace, replayTrace } from "../../support/simulator/trace.ts";
-import { resolveOptions } from "../../support/simulator/run_builtin.ts";
+import {
+  resolveOptions,
+  runBuiltin,
+} from "../../support/simulator/run_builtin.ts";
+import { simulateNamed } from "../../support/simulator/scenarios.ts";
 
 const EXIT = {
   ok: 0,
@@ -66,11 +70,6 @@ async function main(words: readonly string[]): Promise<number> {
     case "help":
       console.log(USAGE);
       return EXIT.ok;
-    case "bugs":
-      for (const [name, { description }] of Object.entries(BUGS)) {
-        console.log(`${name}: ${description}`);
-      }
-      return EXIT.ok;
     case "one":
       return await runOne(args.seeds.seed, args);
     case "trace":
@@ -88,6 +87,17 @@ async function runOne(seed: number, args: SimArguments): Promise<number> {
   return exit;
 }
 
+async function runSeed(
+  seed: number,
+  { machine, overrides, scenario }: SimArguments,
+): Promise<SimResult> {
+  const options = { seed, overrides, parts: REAL_PARTS };
+  if (scenario !== undefined) return await simulateNamed(scenario, options);
+  return machine === "kv"
+    ? (await simulateKv(options)).result
+    : await runBuiltin(options);
+}
+
 async function runOrRecord(
   seed: number,
   args: SimArguments,
@@ -95,16 +105,14 @@ async function runOrRecord(
   const { trace } = args;
   if (trace === undefined) return await runSeed(seed, args);
   const { overrides } = args;
-  const { hooks, stop } = startBug(args.bug);
   const file = openSync(trace, "w");
   try {
     return await recordTrace(
-      { seed, overrides, hooks, parts: REAL_PARTS },
+      { seed, overrides, parts: REAL_PARTS },
       (line) => writeSync(file, `${line}\n`),
     );
   } finally {
     closeSync(file);
-    stop();
   }
 }
 
@@ -118,11 +126,9 @@ async function replay(path: string, args: SimArguments): Promise<number> {
     return EXIT.usage;
   }
   const lines = text.trimEnd().split("\n");
-  const { hooks, stop } = startBug(args.bug);
   const { result, difference } = await replayTrace(lines, {
-    hooks,
     parts: REAL_PARTS,
-  }).finally(stop);
+  });
   const exit = printResult(result, args);
   if (difference === undefined) {
     console.log(`replayed ${lines.length} lines: equal`);
@@ -177,7 +183,7 @@ async function printShrunk(seed: number, args: SimArguments): Promise<void> {
 
 function commandFor(
   seed: number,
-  { bug, machine, overrides, scenario }: SimArguments,
+  { machine, overrides, scenario }: SimArguments,
 ): string {
   const words = [`deno task sim --seed ${seed}`];
   const { ticks, ...options } = overrides;
@@ -187,7 +193,6 @@ function commandFor(
   }
   if (machine !== "lists") words.push("--machine", machine);
   if (scenario !== undefined) words.push("--scenario", scenario);
-  if (bug !== undefined) words.push("--bug", bug);
   return words.join(" ");
 }
 
@@ -229,9 +234,7 @@ function argumentsOf(
   { scenario }: SeedReport,
   args: SimArguments,
 ): SimArguments {
-  return scenario === undefined
-    ? args
-    : { ...args, scenario, bug: undefined, overrides: {} };
+  return scenario === undefined ? args : { ...args, scenario, overrides: {} };
 }
 
 function printFailure(report: SeedReport, given: SimArguments): void {

@@ -17,7 +17,6 @@ import {
   registerWorkload,
 } from "../../support/simulator/workloads/registers.ts";
 import { findFailure } from "../../support/simulator/fixtures.ts";
-import { startBug } from "../../support/simulator/bugs.ts";
 import {
   type BuiltinOverrides,
   type BuiltinRun,
@@ -270,18 +269,26 @@ describe("Simulator with a broken protocol", () => {
   });
 
   it("leaderCompleteness detects the lost entry from figure 8 of the Raft paper, even if the check commitOfOwnTerm is disabled (H21)", async () => {
-    const bug = startBug("commitOfEarlierTerm");
-    try {
-      await assertFinds("leaderCompleteness", {
-        hooks: { ...bug.hooks, mute: ["commitOfOwnTerm"] },
-        overrides: {
-          ...busyWith("figureEight"),
-          ticks: 2_000,
-          core: { maxAppendBytes: 0 },
-        },
-      });
-    } finally {
-      bug.stop();
-    }
+    const original = Raft.prototype.maybeCommit;
+    const commitByCounting = function (this: Raft): boolean {
+      const index = this.tracker.quorumMatch();
+      return this.log.runs.termAt(index) === this.term
+        ? original.call(this)
+        : this.log.commitTo(index);
+    };
+    await withPatch(
+      Raft.prototype,
+      "maybeCommit",
+      { value: commitByCounting },
+      () =>
+        assertFinds("leaderCompleteness", {
+          hooks: { mute: ["commitOfOwnTerm"] },
+          overrides: {
+            ...busyWith("figureEight"),
+            ticks: 2_000,
+            core: { maxAppendBytes: 0 },
+          },
+        }),
+    );
   });
 });

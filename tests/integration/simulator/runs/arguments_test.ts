@@ -27,7 +27,6 @@ describe("parseArguments()", () => {
     assertEquals(parseArguments(["--seed", "1"]).shrink, false);
     assertEquals(parseArguments(["--shrink", "--seed", "1"]).shrink, true);
     assertEquals(parseArguments(["--help"]).seeds.type, "help");
-    assertEquals(parseArguments(["--bug", "list"]).seeds.type, "bugs");
   });
 
   it("parses --machine, and refuses kv together with a trace", () => {

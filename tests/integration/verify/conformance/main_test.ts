@@ -4,7 +4,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
-const KIT = "tests/support/conformance/kit";
+const KIT = "tests/integration/verify/conformance/cases";
 
 interface Run {
   readonly code: number;
@@ -33,36 +33,36 @@ async function conformance(...words: readonly string[]): Promise<Run> {
 
 describe("deno task conformance", () => {
   it("exits with 0 and prints the totals if all cases pass", async () => {
-    const folder = resolve(KIT, "quorum");
-    const { code, lines } = await conformance(folder, "--level", "1");
-    assertEquals(lines, ["88 passed, 0 failed"]);
+    const { code, lines } = await conformance(resolve(KIT));
+    assertEquals(lines, ["24 passed, 0 failed"]);
     assertEquals(code, 0);
   });
 
   it("prints one line for each failed case and exits with 1", async () => {
     const folder = temporaryDirectory();
-    const text = await readFile(`${KIT}/confchange/zero.txt`, "utf8");
-    const changed = text.replaceAll("voters=(1)", "voters=(2)");
+    const text = await readFile(`${KIT}/changes.txt`, "utf8");
+    const changed = text.replaceAll("voters=(6)", "voters=(7)");
     assert(changed !== text);
-    await writeFile(join(folder, "zero.txt"), changed);
+    await writeFile(join(folder, "changes.txt"), changed);
     const { code, lines } = await conformance(folder);
     assertEquals(code, 1);
-    assert(lines.length > 1);
     for (const line of lines.slice(0, -1)) {
-      assertEquals(line.slice(0, 15), "FAILED zero.txt");
+      assert(line.startsWith("FAILED changes.txt"), line);
       assert(line.includes("expected") && line.includes("found"), line);
     }
-    assertEquals(
-      lines.at(-1)?.split(" passed, ")[1],
-      `${lines.length - 1} failed`,
-    );
+    assertEquals(lines.slice(2), ["2 passed, 2 failed"]);
   });
 
-  it("exits with 2 for a missing directory and for unknown arguments", async () => {
-    for (const words of [["nowhere"], ["--level", "9"]]) {
+  it("exits with 2 and says why if the folder or an argument is wrong", async () => {
+    const mistakes = [
+      [[], "DIR, its folder, is missing"],
+      [["nowhere"], "there is no folder"],
+      [[KIT, "--level", "9"], 'the level is "9"'],
+    ] as const;
+    for (const [words, reason] of mistakes) {
       const { code, errors } = await conformance(...words);
       assertEquals(code, 2);
-      assert(errors.startsWith("Cannot "), errors);
+      assert(errors.startsWith("Cannot ") && errors.includes(reason), errors);
     }
   });
 });

@@ -2,7 +2,6 @@ import { mkdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
-import { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import { parseArguments } from "../../../support/conformance/arguments.ts";
 import type { Level } from "../../../support/conformance/compare.ts";
 import {
@@ -13,11 +12,10 @@ import {
 import { parseScenarioFile } from "../../../support/conformance/kit_schema.ts";
 import type { ScenarioFile } from "../../../support/conformance/kit_types.ts";
 import { type Outcome, runKit } from "../../../support/conformance/run_kit.ts";
-import { runStatistics } from "../../../support/conformance/statistics.ts";
 import { parseTxt } from "../../../support/conformance/txt.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
-const KIT = "tests/support/conformance/kit";
+const KIT = "tests/integration/verify/conformance/cases";
 const CONFIG = { electionTicks: 10, heartbeatTicks: 1 };
 
 /**
@@ -47,6 +45,20 @@ function play(file: ScenarioFile, level: Level): string | undefined {
   assertEquals(others, []);
   return outcome?.failure;
 }
+
+describe("runKit()", () => {
+  it("passes correct cases of every kind, at every level", async () => {
+    const files = await readKit(KIT);
+    assertEquals(
+      new Set(files.map(({ type }) => type)),
+      new Set(["confchange", "quorum", "scenarios", "tables"]),
+    );
+    for (const level of [1, 2, 3] as const) {
+      const outcomes = [...runKit(files, level)];
+      assertEquals(outcomes.filter(({ failure }) => failure !== undefined), []);
+    }
+  });
+});
 
 describe("the scenario runner", () => {
   it("reports the step, path, expected value and actual value of a mismatch", () => {
@@ -113,49 +125,39 @@ describe("the scenario runner", () => {
   });
 });
 
-describe("the expectations of the kit", () => {
+describe("the expectations of a scenario", () => {
   it("are all checked: if any of them is changed, the scenario fails at the strictest level", async () => {
-    const random = new SimRandom(3);
     let changed = 0;
     for (const file of await readKit(KIT)) {
       if (file.type !== "scenarios") continue;
       for (const scenario of file.file.scenarios) {
-        const copy = structuredClone(scenario);
-        const what = spoil(copy.steps.map(({ expect }) => expect), random);
-        if (what === undefined) continue;
-        changed++;
-        const failure = play({ ...file.file, scenarios: [copy] }, 3);
-        assert(
-          failure !== undefined,
-          `${file.path} [${scenario.name}] passes although ${what} was changed`,
-        );
+        for (
+          const path of spoilEach(scenario.steps.map(({ expect }) => expect))
+        ) {
+          changed++;
+          const failure = play({ ...file.file, scenarios: [scenario] }, 3);
+          assert(
+            failure !== undefined,
+            `"${scenario.name}" passes although ${path} was changed`,
+          );
+        }
       }
     }
-    assert(changed > 100);
+    assert(changed > 40);
   });
 });
 
-/**
- * Changes a random value in a tree.
- *
- * @returns The path of the value; `undefined` if the tree has no values.
- */
-function spoil(tree: object, random: SimRandom): string | undefined {
-  const leaves: (() => string)[] = [];
-  const walk = (node: object, path: string) => {
-    for (const [key, value] of Object.entries(node)) {
-      const at = `${path}/${key}`;
-      if (typeof value === "object" && value !== null) walk(value, at);
-      else if (value !== undefined) {
-        leaves.push(() => {
-          Object.assign(node, { [key]: other(value) });
-          return at;
-        });
-      }
+/** Changes one value of a tree at a time, and yields its path meanwhile. */
+function* spoilEach(tree: object, path = ""): Iterable<string> {
+  for (const [key, value] of Object.entries(tree)) {
+    if (typeof value === "object" && value !== null) {
+      yield* spoilEach(value, `${path}/${key}`);
+    } else if (value !== undefined) {
+      Object.assign(tree, { [key]: other(value) });
+      yield `${path}/${key}`;
+      Object.assign(tree, { [key]: value });
     }
-  };
-  walk(tree, "");
-  return leaves.length === 0 ? undefined : random.pick(leaves)();
+  }
 }
 
 function other(value: unknown): unknown {
@@ -197,8 +199,18 @@ describe("the txt file and table runner", () => {
       const changed = { ...file, file: { ...file.file, tables } };
       outcomes.push(...runKit([changed], 1));
     }
-    assert(outcomes.length > 50);
+    assertEquals(outcomes.length, 12);
     assertEquals(outcomes.filter(({ failure }) => failure === undefined), []);
+  });
+
+  it("rejects a row without its inputs", () => {
+    const tables = [{ name: "up-to-date", description: "", rows: [{}] }];
+    const file: KitFile = {
+      path: "log.json",
+      type: "tables",
+      file: { format: "raft-tables/1", name: "log", title: "", tables },
+    };
+    assertThrows(() => [...runKit([file], 1)], KitError, "up-to-date, row 1");
   });
 
   it("reports a quorum case with too few values", () => {
@@ -221,14 +233,6 @@ function withWrongOutput(
   const value = row[key];
   return { ...row, [key]: typeof value === "boolean" ? !value : -1 };
 }
-
-describe("the election timeout check", () => {
-  it("fails if all timeouts are equal", () => {
-    const failures = [...runStatistics(() => 0.5)]
-      .filter(({ failure }) => failure !== undefined);
-    assertEquals(failures.length, 4);
-  });
-});
 
 describe("the kit parser", () => {
   const broken: Readonly<Record<string, string>> = {
@@ -267,7 +271,7 @@ describe("the kit parser", () => {
 
   it("rejects a missing folder and a folder without kit files", async () => {
     await assertRejects(() => readKit(`${KIT}/nothing`), KitError, "no folder");
-    await assertRejects(() => readKit(`${KIT}/README.md`), KitError);
+    await assertRejects(() => readKit(`${KIT}/quorums.txt`), KitError);
     await withFolder({ "README.md": "" }, async (folder) => {
       await assertRejects(() => readKit(folder), KitError, "no kit files");
     });
@@ -302,7 +306,7 @@ async function withFolder(
 
 describe("the command line", () => {
   it("accepts a folder and a level in any order", () => {
-    assertEquals(parseArguments([]), { folder: undefined, level: 3 });
+    assertEquals(parseArguments(["a"]), { folder: "a", level: 3 });
     assertEquals(parseArguments(["--level", "1", "a"]), {
       folder: "a",
       level: 1,
@@ -310,8 +314,13 @@ describe("the command line", () => {
     assertEquals(parseArguments(["a", "--level=2"]), { folder: "a", level: 2 });
   });
 
-  it("rejects unknown and wrong arguments", () => {
-    for (const words of [["--level"], ["--level=4"], ["a", "b"], ["--fast"]]) {
+  it("rejects missing, unknown and wrong arguments", () => {
+    for (
+      const words of [[], ["a", "--level"], ["a", "--level=4"], ["a", "b"], [
+        "a",
+        "--fast",
+      ]]
+    ) {
       assertThrows(() => parseArguments(words), TypeError);
     }
   });

@@ -136,7 +136,7 @@ describe("planChecks()", () => {
 
   it("excludes full-effort tests and higher seeds from the CI tier", () => {
     assertEquals(plan("src/core/a.ts"), [
-      ["conformance", "tests tests/unit/core default", "simulator main 1 60 1"],
+      ["tests tests/unit/core default", "simulator main 1 60 1"],
       ["tests tests/unit/core full", "simulator main 61 500 1"],
     ]);
   });
@@ -199,7 +199,11 @@ describe("--shard", () => {
 describe("describeSum()", () => {
   it("counts the kills of the CI tier separately", () => {
     const base = { id: "example", message: "", seconds: 1 };
-    const check = { suite: "conformance" } as const;
+    const check = {
+      suite: "tests",
+      path: "tests/unit",
+      effort: "default",
+    } as const;
     assertEquals(
       describeSum([
         { ...base, outcome: "killed", tier: "ci", check },

@@ -11,6 +11,7 @@ const VOTES: readonly Mutant[] = [
     id: "vote-before-durable",
     hazard: "H01",
     what: "a member sends its vote before the vote is on disk",
+    checkers: { kind: "safety" },
     patches: [{
       find: `raft.sendAfterPersist({
     type: pre ?`,
@@ -54,6 +55,7 @@ const VOTES: readonly Mutant[] = [
     id: "vote-not-stored",
     hazard: "H59",
     what: "a member does not write its vote to disk if the term is unchanged",
+    tests: ["tests/unit/core/ready_test.ts"],
     patches: [{
       find: `last.term !== term || last.vote !== vote ||`,
       replace: `last.term !== term ||`,
@@ -63,6 +65,7 @@ const VOTES: readonly Mutant[] = [
     id: "vote-not-flushed",
     hazard: "H59",
     what: "a write of only the term and the vote is not flushed",
+    tests: ["tests/unit/core/ready_test.ts"],
     patches: [{
       find: `changesLog || changesTermOrVote ||`,
       replace: `changesLog ||`,
@@ -73,6 +76,7 @@ const VOTES: readonly Mutant[] = [
     hazard: "H02",
     what:
       "a member forgets its vote when it becomes a follower in the same term",
+    tests: ["tests/unit/core/step_down_test.ts"],
     patches: [{
       find: `this.#reset(term);
     this.role = "follower";`,
@@ -85,6 +89,12 @@ const VOTES: readonly Mutant[] = [
     id: "vote-forgotten-at-start",
     hazard: "H01",
     what: "a member forgets its vote when it restarts",
+    checkers: {
+      kind: "safety",
+      overrides: {
+        faults: { kinds: ["ambush", "crashLeader", "bounce"], gapMs: 500 },
+      },
+    },
     patches: [{
       find: `this.vote = restored.hardState.vote;`,
       replace: `this.vote = null;`,
@@ -112,6 +122,7 @@ const VOTES: readonly Mutant[] = [
     id: "vote-for-shorter-log",
     hazard: "§3.6.1",
     what: "a member votes for a shorter log if both logs end in the same term",
+    checkers: { kind: "safety" },
     patches: [{
       find: `(id.term === lastTerm && id.index >= this.runs.lastIndex)`,
       replace: `id.term === lastTerm`,
@@ -302,6 +313,7 @@ const TERMS: readonly Mutant[] = [
     id: "timeout-not-random",
     hazard: "H16",
     what: "all members have the same election timeout",
+    tests: ["tests/unit/core/election_timeout_test.ts"],
     patches: [{
       find: `this.electionTimeout = electionTicks +
       Math.floor(this.#random() * electionTicks);`,
@@ -312,6 +324,7 @@ const TERMS: readonly Mutant[] = [
     id: "timeout-drawn-once",
     hazard: "H16",
     what: "a member keeps its first election timeout forever",
+    tests: ["tests/unit/core/election_timeout_test.ts"],
     patches: [{
       find: `this.heartbeatElapsed = 0;
     this.drawElectionTimeout();`,
@@ -342,6 +355,7 @@ const TERMS: readonly Mutant[] = [
     id: "step-down-rolls-back",
     hazard: "H22",
     what: "a leader that steps down deletes its uncommitted entries",
+    tests: ["tests/unit/core/step_down_test.ts"],
     patches: [{
       find: `this.#reset(term);
     this.role = "follower";`,

@@ -14,6 +14,7 @@ export const FLOW: readonly Mutant[] = [
     id: "window-never-freed",
     hazard: "H32",
     what: "an acknowledgement does not free the window of appends in flight",
+    checkers: { kind: "liveness" },
     patches: [{
       find: `progress.inflights.freeThrough(index);`,
       replace: ``,
@@ -97,6 +98,7 @@ export const FLOW: readonly Mutant[] = [
     id: "probe-not-paused",
     hazard: "H36",
     what: "a leader sends more probes before the first one is responded",
+    tests: ["tests/unit/core/append_test.ts"],
     patches: [{
       find: `if (count > 0) this.flowPaused = true;`,
       replace: ``,
@@ -145,6 +147,7 @@ export const FLOW: readonly Mutant[] = [
     id: "page-limit-skips-entries",
     hazard: "H37",
     what: "a member never applies committed entries beyond the first page",
+    tests: ["tests/unit/core/ready_test.ts"],
     patches: [{
       find: `this.applyingIndex += page.entries.length;`,
       replace: `this.applyingIndex = Math.max(

@@ -157,6 +157,7 @@ const CHANGES: readonly Mutant[] = [
     id: "progress-lost-by-change",
     hazard: "H85",
     what: "a membership change resets the progress of the remaining members",
+    tests: ["tests/unit/core/append_test.ts"],
     patches: [{
       file: TRACKER,
       find: `if (known !== undefined) {`,

@@ -11,6 +11,7 @@ const COMMITS: readonly Mutant[] = [
     id: "commit-of-earlier-term",
     hazard: "H21, §3.6.2",
     what: "a leader commits an entry of an earlier term by counting copies",
+    checkers: { kind: "safety" },
     patches: [{
       find:
         `if (index < from || this.log.runs.termAt(index) !== this.term) return false;`,
@@ -77,6 +78,7 @@ const COMMITS: readonly Mutant[] = [
     hazard: "H41",
     what:
       "a new leader counts its own copy of its first entry before the flush",
+    checkers: { kind: "safety" },
     patches: [{
       find: `this.uncommittedFrom = index + 1;`,
       replace: `this.uncommittedFrom = index + 1;
@@ -88,6 +90,7 @@ const COMMITS: readonly Mutant[] = [
     hazard: "H41, H39",
     what:
       "after a flush, a leader also counts its entries in unfinished writes",
+    tests: ["tests/unit/core/ready_test.ts"],
     patches: [{
       find: `if (own?.maybeUpdate(raft.log.stableIndex)) {`,
       replace: `if (own?.maybeUpdate(raft.log.writtenIndex)) {`,
@@ -141,6 +144,12 @@ const COMMITS: readonly Mutant[] = [
     id: "commit-beyond-proof",
     hazard: "H24",
     what: "a follower commits entries that may differ from the leader's",
+    checkers: {
+      kind: "safety",
+      overrides: {
+        faults: { kinds: ["ambush", "crashLeader", "bounce"], gapMs: 500 },
+      },
+    },
     patches: [{
       find: `log.commitTo(Math.min(commitIndex, matched));`,
       replace: `log.commitTo(Math.min(commitIndex, log.lastIndex));`,
@@ -154,6 +163,7 @@ const APPENDS: readonly Mutant[] = [
     id: "ack-before-durable",
     hazard: "H45, §3.8",
     what: "a follower acknowledges entries before they are on disk",
+    checkers: { kind: "safety" },
     patches: [{
       find: `"acknowledged index <= lastIndex");
   raft.sendAfterPersist({`,
@@ -174,6 +184,7 @@ const APPENDS: readonly Mutant[] = [
     id: "short-append-truncates",
     hazard: "H23",
     what: "a follower deletes all entries after the last entry of an append",
+    checkers: { kind: "safety" },
     patches: [{
       find: `return prev.index + entries.length;
   }`,
@@ -189,6 +200,7 @@ const APPENDS: readonly Mutant[] = [
     id: "conflict-kept",
     hazard: "§3.5",
     what: "a follower keeps its own entries that conflict with the leader's",
+    checkers: { kind: "safety" },
     patches: [{
       find: `if (entry === undefined || !this.matches(entry)) break;`,
       replace:
@@ -199,6 +211,7 @@ const APPENDS: readonly Mutant[] = [
     id: "append-below-commit-compared",
     hazard: "H25",
     what: "a follower rejects an append that starts in its compacted entries",
+    tests: ["tests/unit/core/append_test.ts"],
     patches: [{
       find: `if (prevLogIndex < log.commitIndex) {`,
       replace: `if (prevLogIndex < 0) {`,
@@ -217,6 +230,7 @@ const APPENDS: readonly Mutant[] = [
     id: "missing-term-is-zero",
     hazard: "H29",
     what: "a missing entry counts as an entry of term 0",
+    tests: ["tests/unit/core/append_test.ts"],
     patches: [
       {
         find: `log.runs.termAt(progress.nextIndex - 1) === undefined ||`,

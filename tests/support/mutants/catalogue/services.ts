@@ -206,6 +206,13 @@ const READ_MUTANTS: readonly Mutant[] = [
     hazard: "H93, §6.4",
     what:
       "a new leader serves reads before it has committed an entry of its term",
+    checkers: {
+      kind: "safety",
+      overrides: {
+        clients: { count: 4, thinkMs: 100 },
+        protocol: { kinds: ["transfer"], gapMs: 600, leaseRate: 0 },
+      },
+    },
     patches: [{
       find: `if (!raft.committedInTerm) {`,
       replace: `if (raft.id === 0) {`,

@@ -3,9 +3,29 @@
  *
  * @module
  */
-import type { Mutant } from "../mutant.ts";
+import type { Detection, Mutant } from "../mutant.ts";
 
 const TABLE = "src/rsm/sessions.ts";
+
+/** Clients retry their commands, and members restore snapshots. */
+const UNSAFE_RETRIES: Detection = {
+  kind: "safety",
+  overrides: {
+    ticks: 400,
+    sessions: {
+      clientRate: 1,
+      sendCount: 20,
+      forgetRate: 0.3,
+      maxClients: 20,
+      maxResultsPerClient: 100,
+      maxResults: 1_000,
+    },
+    protocol: {
+      kinds: ["snapshot"],
+      snapshots: { everyCount: 5, trailingCount: 0, sendMs: 50 },
+    },
+  },
+};
 
 /** Bugs in the session table and its limits. */
 const TABLE_MUTANTS: readonly Mutant[] = [
@@ -13,6 +33,7 @@ const TABLE_MUTANTS: readonly Mutant[] = [
     id: "retry-applied-again",
     hazard: "H102, §6.3",
     what: "a retried command is applied a second time",
+    checkers: UNSAFE_RETRIES,
     patches: [{
       file: TABLE,
       find: `if (first !== undefined) {`,
@@ -32,6 +53,7 @@ const TABLE_MUTANTS: readonly Mutant[] = [
     id: "expiry-by-local-count",
     hazard: "H103",
     what: "the limit of stored clients depends on a member's own snapshots",
+    checkers: UNSAFE_RETRIES,
     patches: [{
       find: `    this.#owner = Symbol();`,
       replace: `    this.#owner = Symbol();
@@ -163,6 +185,7 @@ const RESTORE_MUTANTS: readonly Mutant[] = [
     id: "sessions-not-in-snapshots",
     hazard: "H70",
     what: "a snapshot does not contain the active clients",
+    checkers: UNSAFE_RETRIES,
     patches: [{
       find: `fork.#active = new FifoMap(this.#active);`,
       replace: ``,
