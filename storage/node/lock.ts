@@ -30,9 +30,7 @@
  *
  * @module
  */
-import { Buffer } from "node:buffer";
 import fs from "node:fs";
-import net from "node:net";
 import os from "node:os";
 import { basename, dirname, join } from "node:path";
 import process from "node:process";
@@ -42,16 +40,12 @@ import { RaftError } from "../../src/contracts/errors.ts";
 import { errorCode, isShortage } from "../common/errors.ts";
 import { sleep } from "../../src/util/timers.ts";
 import { retryWhileHeld } from "./retry.ts";
+import { hasListener, holdSocket } from "./lock_socket.ts";
 
 /** Name of a lock file: the holder's boot id, process id, random part. */
 const LOCK_NAME = /^lock-([0-9a-f]{8})-(\d{1,15})-[0-9a-f]{8}$/;
 /** Placeholder boot id of a lock that relies on renewals alone. */
 const NO_BOOT_ID = "00000000";
-/**
- * Maximum length of a socket path on macOS. Linux allows 107 bytes. Node
- * truncates longer paths silently.
- */
-const MAX_SOCKET_PATH_BYTES = 103;
 /** Linux's type numbers of file systems that only one kernel can mount. */
 const LOCAL_FILE_SYSTEMS: ReadonlySet<number> = new Set([
   0xef53, // ext2, ext3, ext4
@@ -62,9 +56,7 @@ const LOCAL_FILE_SYSTEMS: ReadonlySet<number> = new Set([
   0x01021994, // tmpfs
   0x794c7630, // OverlayFS
 ]);
-const PIPES = "\\\\.\\pipe\\balsa-";
 const BOOT_ID_PATH = "/proc/sys/kernel/random/boot_id";
-const BUSY_PIPE_MS = 2_000;
 const MAX_ATTEMPTS = 16;
 const MAX_PAUSE_MS = 100;
 /** Global, because a dev server may also reload this module. */
@@ -297,21 +289,12 @@ function isLocal(folder: string): boolean {
  * Asks the kernel whether a lock file has a holder. Rejects if it cannot tell.
  */
 async function hasHolder(path: string): Promise<boolean> {
-  if (fs.statSync(path).isFile()) {
-    if (!("Deno" in globalThis)) {
-      throw new Error("Cannot test an advisory lock on this runtime");
-    }
-    const file = await Deno.open(path);
-    return !await file.tryLock(false).finally(() => file.close());
+  if (!fs.statSync(path).isFile()) return await hasListener(path);
+  if (!("Deno" in globalThis)) {
+    throw new Error("Cannot test an advisory lock on this runtime");
   }
-  try {
-    await withSocketPath(path, connect);
-    return true;
-  } catch (error) {
-    const code = process.platform === "win32" ? "ENOENT" : "ECONNREFUSED";
-    if (errorCode(error) === code) return false;
-    throw error;
-  }
+  const file = await Deno.open(path);
+  return !await file.tryLock(false).finally(() => file.close());
 }
 
 /**
@@ -367,7 +350,8 @@ class HeldDirectoryLock implements DirectoryLock {
       const random = crypto.randomUUID().slice(0, 8);
       return join(folder, `lock-${bootId}-${process.pid}-${random}`);
     };
-    for (const hold of [holdSocket, holdAdvisoryLock]) {
+    const sockets = isGranted("net") ? [holdSocket] : [];
+    for (const hold of [...sockets, holdAdvisoryLock]) {
       const path = pathFor(computeBootId(folder));
       const close = await hold(path).catch(() => undefined);
       if (close !== undefined) {
@@ -518,23 +502,6 @@ function isGranted(name: "read" | "net"): boolean {
     Deno.permissions.querySync({ name }).state === "granted";
 }
 
-async function holdSocket(
-  path: string,
-): Promise<(() => Promise<void>) | undefined> {
-  if (!isGranted("net")) return undefined;
-  const close = await withSocketPath(path, listen);
-  // A pipe has no file. A directory, unlike a plain file, cannot be mistaken for
-  // an advisory lock.
-  if (process.platform !== "win32") return close;
-  try {
-    fs.mkdirSync(path);
-  } catch (error) {
-    await close();
-    throw error;
-  }
-  return close;
-}
-
 /** Returns `undefined` on Node and Bun, which have no advisory locks. */
 async function holdAdvisoryLock(
   path: string,
@@ -550,80 +517,4 @@ async function holdAdvisoryLock(
     throw error;
   }
   return () => Promise.resolve(file[Symbol.dispose]());
-}
-
-/** Calls `use` with the socket address of a lock file, which must be short. */
-async function withSocketPath<T>(
-  path: string,
-  use: (path: string) => Promise<T>,
-): Promise<T> {
-  if (process.platform === "win32") return await use(PIPES + basename(path));
-  if (Buffer.byteLength(path) <= MAX_SOCKET_PATH_BYTES) return await use(path);
-  const folder = fs.openSync(dirname(path), "r");
-  try {
-    return await use(`/proc/self/fd/${folder}/${basename(path)}`);
-  } finally {
-    fs.closeSync(folder);
-  }
-}
-
-/** Resolves if a process listens on the socket. */
-function connect(path: string): Promise<void> {
-  return new Promise((resolve, reject) => {
-    let failure: unknown;
-    const socket = net.connect({ path }, () => socket.destroy());
-    // A paused holder's pipe fills up, and then blocks instead of refusing.
-    const timer = path.startsWith(PIPES)
-      ? setTimeout(() => {
-        socket.destroy();
-        resolve();
-      }, BUSY_PIPE_MS)
-      : undefined;
-    socket.once("error", (error) => {
-      failure = error;
-    });
-    socket.once("close", () => {
-      clearTimeout(timer);
-      if (failure === undefined) resolve();
-      else reject(failure);
-    });
-  });
-}
-
-/** Listens on the socket. Returns a function that closes it. */
-function listen(path: string): Promise<() => Promise<void>> {
-  // `Deno.listen` has no named pipes, and child processes do not inherit those.
-  const isPipe = path.startsWith(PIPES);
-  if ("Deno" in globalThis && !isPipe) return listenOnDeno(path);
-  return new Promise((resolve, reject) => {
-    const server = net.createServer((socket) => {
-      socket.on("error", () => {});
-      socket.destroy();
-    });
-    // Stays registered after `listen` succeeds, because an unhandled `error`
-    // event would crash the process.
-    server.on("error", reject);
-    const close = () =>
-      new Promise<void>((done) => {
-        server.close(() => done());
-      });
-    server.listen({ path, exclusive: true }, () => resolve(close));
-    server.unref();
-  });
-}
-
-/**
- * Avoids `node:net`, whose sockets child processes inherit on Deno. They would
- * hold the lock after this process has died.
- */
-// deno-lint-ignore require-await -- turns errors into rejections
-async function listenOnDeno(path: string): Promise<() => Promise<void>> {
-  const listener = Deno.listen({ transport: "unix", path });
-  listener.unref();
-  (async () => {
-    for await (const connection of listener) connection.close();
-  })().catch(() => {
-    // The kernel still accepts connections, which is enough for the lock.
-  });
-  return () => Promise.resolve(listener.close());
 }
