@@ -1,106 +1,44 @@
 /**
- * Takes a backup in each period, and deletes old ones.
- *
- * Periods are aligned to the wall clock, and the file names show which ones
- * have a backup, so the schedule has no state to lose in a restart or failover.
+ * Takes the scheduled backups of one source, and deletes its old ones.
  *
  * @module
  */
-import * as z from "zod/mini";
-import { isCatalog } from "../../catalog/host_catalog.ts";
-import type { Catalog } from "../../catalog/types.ts";
 import {
   findLostHistory,
   formatBackupName,
   parseBackupNames,
 } from "../../codec/backup_name.ts";
 import { deriveClusterId } from "../../codec/hash.ts";
-import {
-  abortSignal,
-  callback,
-  type OptionShape,
-  parseOptions,
-  text,
-  wholeNumber,
-  withMethods,
-} from "../../codec/options.ts";
 import { isRaftError, messageOf } from "../../contracts/errors.ts";
 import { findLastBackup } from "../../contracts/host_metrics.ts";
 import { findProblemList } from "../../contracts/problem_list.ts";
 import type { Problem } from "../../contracts/problems.ts";
-import type { AnyGroup, GroupHost } from "../../host/raft_group.ts";
-import { CLOCK } from "../../host/settings.ts";
-import type { GroupBackup } from "../../host/snapshots/backup.ts";
+import type { AnyGroup } from "../../host/raft_group.ts";
 import { joinSignals, unlessAborted } from "../../util/aborts.ts";
-import { type Clock, systemClock } from "../../util/clock.ts";
-import { checkCopy } from "../../util/copies.ts";
-import { describeGroups, type NamedGroup } from "../../util/describe_groups.ts";
+import type { Clock } from "../../util/clock.ts";
+import { describeGroups } from "../../util/describe_groups.ts";
 import { logOf } from "../../util/log.ts";
-import { getOrAdd } from "../../util/maps.ts";
 import { redactUrls } from "../../util/redact.ts";
-import { noop } from "../../util/tasks.ts";
 import { sleep } from "../../util/timers.ts";
-import {
-  type BackupSource,
-  findSources,
-  findUncovered,
-} from "./backup_sources.ts";
+import type { BackupSource } from "./backup_sources.ts";
 import { backUpGroups, type OmittedGroup } from "./back_up_groups.ts";
 import { isWitness, type ListedGroup } from "../cluster/host_view.ts";
+import {
+  type BackupDestination,
+  type BackupStore,
+  openStore,
+  upload,
+} from "./backup_store.ts";
 
-/** A place for backups, such as a bucket. */
-export interface BackupStore {
-  /**
-   * Reads the whole stream, and resolves when the backup is stored durably. If the
-   * stream fails, nothing may remain under this name.
-   *
-   * @param signal Aborts if the member stops or the backup takes too long.
-   */
-  write(
-    name: string,
-    stream: ReadableStream<Uint8Array>,
-    signal: AbortSignal,
-  ): Promise<unknown>;
-  /** Returns the names of the backups. Other names are ignored. */
-  list(): Promise<readonly string[]>;
-  /** Deletes the backup with this name. */
-  delete(name: string): Promise<unknown>;
-}
-
-/** Options of {@linkcode scheduleBackups}. */
-export interface BackupScheduleOptions {
-  /**
-   * The destination: a directory path, a {@linkcode BackupStore}, or just a
-   * `write` function. With a function, nothing is deleted, and each new leader
-   * takes a backup, because it cannot list the existing ones.
-   */
-  readonly to: string | BackupStore | BackupStore["write"];
-  /**
-   * Length of a period in milliseconds, at least 1,000. Periods count from 1970, so
-   * a period of a day begins at midnight UTC.
-   *
-   * @default {3_600_000}
-   */
-  readonly everyMs?: number | undefined;
-  /**
-   * Number of backups to keep, at least 1. Refused if `to` is a function.
-   *
-   * @default {48}
-   */
+/** The validated options of a schedule. */
+export interface BackupSettings {
+  readonly to: BackupDestination;
+  readonly everyMs: number;
   readonly keep?: number | undefined;
-  /** Ends the schedule, and aborts a running backup. */
-  readonly signal?: AbortSignal | undefined;
-  /**
-   * For our own tests.
-   *
-   * @ignore
-   */
-  readonly clock?: Clock | undefined;
+  readonly clock: Clock;
 }
 
 const DEFAULT_KEEP = 48;
-/** Maximum interval between checks for a due backup. */
-const CHECK_MS = 5_000;
 /** Initial backoff after a failure. It doubles up to half a period. */
 const RETRY_MS = 30_000;
 /** A backup times out after one period, but no sooner than this. */
@@ -110,163 +48,10 @@ const CAPTURE = { timeoutMs: 30_000 };
 /** Appended to the schedule in the file name if a group is missing. */
 const PARTIAL = "_partial";
 
-const ACTION = "Cannot schedule backups";
-
-const OPTIONS = z.strictObject(
-  {
-    to: z.union([
-      text(),
-      withMethods<BackupStore>("write", "list", "delete"),
-      callback<BackupStore["write"]>(),
-    ], {
-      error:
-        "a directory, a function, or an object with the methods write, list and delete",
-    }),
-    everyMs: z._default(wholeNumber(1_000), 3_600_000),
-    keep: z.optional(wholeNumber()),
-    signal: z.optional(abortSignal()),
-    clock: z._default(CLOCK, systemClock),
-  } satisfies OptionShape<BackupScheduleOptions>,
-);
-const TARGET = z.object({
-  member: withMethods<AnyGroup | GroupHost>("events", "status"),
-});
-
-type Settings = z.output<typeof OPTIONS>;
-
-/**
- * Takes one backup in each period, and deletes the oldest ones. Call it on every
- * member with the same options. The leader takes a backup as soon as the
- * destination has none for the current period, so neither restarts nor elections
- * skip a period. A failed backup is retried, and is the problem `backupOverdue`
- * until it succeeds. If the leader's backups do not appear in a follower's
- * destination, such as a local directory, that follower takes its own.
- *
- * For a host, all groups that run on the same hosts share one file, which the
- * leader of the lowest-numbered group writes. Passing a catalog or its member
- * is the same as passing its host. If some groups cannot be captured, the
- * others go into a file with `_partial` in its name, and `backupOverdue` names
- * the missing groups. A partial backup replaces only backups with the same
- * missing groups.
- *
- * Old backups are deleted only after a new one was stored. A schedule deletes only
- * backups that were taken with its `everyMs` and `keep`, and since the group was
- * last bootstrapped or restored.
- *
- * @example
- * ```ts
- * import { scheduleBackups } from "@balsa/raft/admin";
- * import { KvMachine } from "@balsa/raft/machines/kv";
- * import { startTestCluster } from "@balsa/raft/testing";
- * import { mkdtempSync } from "node:fs";
- * import { tmpdir } from "node:os";
- *
- * await using cluster = await startTestCluster(() => new KvMachine());
- * const to = mkdtempSync(`${tmpdir()}/balsa-`); // In production, use another disk.
- * for (const id of [1, 2, 3]) {
- *   void scheduleBackups(cluster.member(id), { to, everyMs: 600_000, keep: 6 });
- * }
- * ```
- *
- * @returns A promise that resolves when the member or the host has stopped, or the
- * signal has aborted. You do not have to await it.
- * @throws {TypeError | RangeError} At once, if an argument is wrong.
- */
-export function scheduleBackups(
-  owner: AnyGroup | GroupHost | Catalog<unknown>,
-  options: BackupScheduleOptions,
-): Promise<void> {
-  const settings = parseOptions(ACTION, OPTIONS, options);
-  if (typeof settings.to === "function" && settings.keep !== undefined) {
-    throw new RangeError(
-      `${ACTION}: \`keep\` cannot delete old backups if \`to\` is a function. Pass a directory, or an object with the methods write, list and delete`,
-    );
-  }
-  // As a path, `s3://bucket` would silently keep the backups on this server.
-  if (typeof settings.to === "string" && /^\w[\w+]+:\/\//.test(settings.to)) {
-    throw new RangeError(
-      `${ACTION}: \`to\` is a URL, but a string must be the path of a directory. For remote storage, pass an object with the methods write, list and delete`,
-    );
-  }
-  const target = isCatalog(owner) ? owner.member : owner;
-  parseOptions(ACTION, TARGET, { member: target });
-  checkCopy(ACTION, target);
-  return run(target, settings);
-}
-
-async function run(
-  owner: AnyGroup | GroupHost,
-  settings: Settings,
-): Promise<void> {
-  const stopped = new AbortController();
-  const running = new Schedule(owner, settings).run(stopped.signal);
-  for await (const _ of owner.events({ signal: settings.signal }));
-  stopped.abort();
-  await running;
-}
-
-/** Starts the due backups of each source, and reports groups that nobody backs up. */
-class Schedule {
-  readonly #owner: AnyGroup | GroupHost;
-  readonly #settings: Settings;
-  readonly #series = new Map<number, Series>();
-  #uncoveredAt = new Map<number, number>();
-  #withdrawUncovered: (() => void) | undefined;
-
-  constructor(owner: AnyGroup | GroupHost, settings: Settings) {
-    this.#owner = owner;
-    this.#settings = settings;
-  }
-
-  async run(signal: AbortSignal): Promise<void> {
-    const { clock, everyMs } = this.#settings;
-    while (!signal.aborted) {
-      // This loop only reads statuses, so quiesced groups stay quiesced.
-      await sleep(Math.min(everyMs / 4, CHECK_MS), { clock, signal });
-      if (signal.aborted) break;
-      const sources = findSources(this.#owner);
-      for (const source of sources) {
-        this.#seriesOf(source.first).startIfDue(source, signal);
-      }
-      this.#reportUncovered(sources);
-    }
-    this.#withdrawUncovered?.();
-    await Promise.all([...this.#series.values()].map((one) => one.close()));
-  }
-
-  #seriesOf(group: number): Series {
-    const find = () =>
-      findSources(this.#owner).find(({ first }) => first === group);
-    const create = () => new Series(find, this.#settings);
-    return getOrAdd(this.#series, group, create);
-  }
-
-  #reportUncovered(sources: readonly BackupSource[]): void {
-    const { clock, everyMs } = this.#settings;
-    const uncoveredAt = new Map<number, number>();
-    const overdue = new Map<number, NamedGroup>();
-    for (const one of sources.flatMap(findUncovered)) {
-      const since = this.#uncoveredAt.get(one.group) ?? clock.now();
-      uncoveredAt.set(one.group, since);
-      if (clock.now() - since >= everyMs) overdue.set(one.group, one);
-    }
-    this.#uncoveredAt = uncoveredAt;
-    const problems = sources[0] && overdue.size > 0
-      ? findProblemList(sources[0].member)
-      : undefined;
-    const withdraw = problems?.add(
-      () => [describeUncovered([...overdue.values()])],
-    );
-    this.#withdrawUncovered?.();
-    this.#withdrawUncovered = withdraw;
-    problems?.review();
-  }
-}
-
 /** The successive backups of one source, which its first group identifies. */
-class Series {
+export class BackupSeries {
   readonly #find: () => BackupSource | undefined;
-  readonly #settings: Settings;
+  readonly #settings: BackupSettings;
   /** The latest period that is known to have a complete backup. */
   #donePeriod: number | undefined;
   /** The latest period in which this host has stored a partial backup. */
@@ -279,7 +64,7 @@ class Series {
   #running: Promise<void> | undefined;
   #withdrawFindings: (() => void) | undefined;
 
-  constructor(find: () => BackupSource | undefined, settings: Settings) {
+  constructor(find: () => BackupSource | undefined, settings: BackupSettings) {
     this.#find = find;
     this.#startedAt = settings.clock.now();
     this.#settings = settings;
@@ -502,7 +287,10 @@ function formatOmitted(omitted: readonly OmittedGroup[]): string {
 }
 
 /** Returns a signal that also aborts when a backup has taken too long. */
-function withTimeLimit(stopped: AbortSignal, { clock, everyMs }: Settings) {
+function withTimeLimit(
+  stopped: AbortSignal,
+  { clock, everyMs }: BackupSettings,
+) {
   const limitMs = Math.max(everyMs, MIN_TIMEOUT_MS);
   const late = new AbortController();
   const timer = clock.setTimer(
@@ -598,16 +386,6 @@ function describeOmitted(omitted: readonly OmittedGroup[]): Problem {
   };
 }
 
-function describeUncovered(groups: readonly NamedGroup[]): Problem {
-  const subject = describeGroups(groups);
-  return {
-    code: "backupOverdue",
-    subject,
-    message:
-      `the backups may not include ${subject}: for a whole period, a group has had no leader, or has not run on all of its hosts`,
-  };
-}
-
 function describeLostHistory(name: string): Problem {
   return {
     code: "historyLost",
@@ -624,52 +402,4 @@ function describeUndeleted(name: string, error: unknown): Problem {
         redactUrls(messageOf(error))
       }`,
   };
-}
-
-async function openStore(to: Settings["to"]): Promise<BackupStore> {
-  if (typeof to === "function") {
-    const nothing = () => Promise.resolve([]);
-    return { write: to, list: nothing, delete: nothing };
-  }
-  if (typeof to !== "string") return to;
-  // Imported lazily, because edge runtimes have no file system.
-  const { BackupDirectory } = await import(
-    "../../recovery/backup/backup_directory.ts"
-  );
-  return new BackupDirectory(to);
-}
-
-/** Writes a backup to a store, and releases it. */
-async function upload(
-  backup: GroupBackup,
-  store: BackupStore,
-  name: string,
-  signal: AbortSignal,
-): Promise<void> {
-  const chunks = backup.chunks();
-  let isComplete = false;
-  let isOver = false;
-  const stream = new ReadableStream<Uint8Array>({
-    async pull(controller) {
-      const { done, value } = await chunks.next();
-      // The store must not mistake a truncated backup for a complete one.
-      if (isOver || signal.aborted) throw new Error("The backup was aborted");
-      // Copy the chunk, because the machine may reuse its buffer.
-      if (done !== true) return controller.enqueue(new Uint8Array(value));
-      isComplete = true;
-      controller.close();
-    },
-  }, { highWaterMark: 0 });
-  try {
-    signal.throwIfAborted();
-    const writing = Promise.resolve(store.write(name, stream, signal));
-    await unlessAborted(writing, signal);
-    if (!isComplete) {
-      throw new Error("The destination has not read the whole stream");
-    }
-  } finally {
-    isOver = true;
-    backup.release();
-    chunks.return().catch(noop);
-  }
 }
