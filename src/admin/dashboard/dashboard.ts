@@ -17,8 +17,8 @@ import {
 } from "../cluster/share_operation.ts";
 import { NOT_CACHED, unavailable } from "../http_error.ts";
 import { type Report, type Reporter, reportSchema } from "./report.ts";
+import { describeAbsence } from "./health_summary.ts";
 import {
-  describeAbsence,
   describeCluster,
   mergeEvents,
   type Reports,

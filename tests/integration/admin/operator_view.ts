@@ -1,7 +1,7 @@
 /** What an operator sees of an admin app, without sockets. */
 import { assertEquals } from "@std/assert";
 import type { Hono } from "hono";
-import type { HealthSummary } from "../../../src/admin/dashboard/view.ts";
+import type { HealthSummary } from "../../../src/admin/dashboard/health_summary.ts";
 import { openStream } from "../../support/admin/cluster.ts";
 import { balsa } from "../../support/cli/run.ts";
 
