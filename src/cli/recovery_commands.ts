@@ -8,9 +8,9 @@ import { basename } from "node:path";
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import {
   forceNewCluster,
-  type ForceOptions,
   planForceNewCluster,
 } from "../recovery/force/force_new_cluster.ts";
+import type { ForceOptions } from "../recovery/force/force_plan.ts";
 import { describeForce } from "../recovery/force/force_summary.ts";
 import {
   planRepair,

@@ -28,7 +28,7 @@
 export type { ProgressListener } from "./groups/copy_group.ts";
 export { fetchBackup, type FetchBackupOptions } from "./backup/fetch_backup.ts";
 export { forceNewClusterFrom } from "./force/force_from.ts";
-export type { ForceFromOptions } from "./force/force_new_cluster.ts";
+export type { ForceFromOptions } from "./force/force_plan.ts";
 export {
   type CheckedBackup,
   restore,

@@ -13,13 +13,8 @@ import {
   withTarget,
   type WriteGroups,
 } from "../groups/write_storage.ts";
-import {
-  createGroupWriter,
-  type ForceFromOptions,
-  PLAN_OPTIONS,
-  planFor,
-  storageSource,
-} from "./force_new_cluster.ts";
+import { createGroupWriter, storageSource } from "./group_writer.ts";
+import { type ForceFromOptions, PLAN_OPTIONS, planFor } from "./force_plan.ts";
 import { describeForce } from "./force_summary.ts";
 import { inOwnSecond, type RecoveryClock } from "../groups/recovery_clock.ts";
 import { openSource } from "../groups/source.ts";

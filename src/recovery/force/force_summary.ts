@@ -6,7 +6,7 @@
  * @module
  */
 import { describeGroups } from "../../util/describe_groups.ts";
-import type { ForcedGroupPlan, ForcePlan } from "./force_new_cluster.ts";
+import type { ForcedGroupPlan, ForcePlan } from "./force_plan.ts";
 
 export const REVIVAL_WARNING =
   "warning: a group that has moved to another cluster since this data was written serves here again, and both copies accept writes. Delete such groups before clients connect. See docs/runbooks/move-tenant.md";

@@ -5,9 +5,9 @@ import { readHostRecords } from "../../../src/recovery/groups/copy_group.ts";
 import { openPath } from "../../../src/recovery/files/database_file.ts";
 import {
   forceNewCluster,
-  type ForceOptions,
   planForceNewCluster,
 } from "../../../src/recovery/force/force_new_cluster.ts";
+import type { ForceOptions } from "../../../src/recovery/force/force_plan.ts";
 import { inspect } from "../../../src/recovery/inspect/inspect.ts";
 import { isRaftError } from "@balsa/raft";
 import type { ConfChange, Entry } from "@balsa/raft/core";

@@ -22,10 +22,8 @@ import process from "node:process";
 import { describe, it, mock } from "node:test";
 import { restore, ToolError } from "@balsa/raft/recovery";
 import { copyOwnership } from "../../../src/recovery/files/file_owner.ts";
-import {
-  forceNewCluster,
-  type ForceOptions,
-} from "../../../src/recovery/force/force_new_cluster.ts";
+import { forceNewCluster } from "../../../src/recovery/force/force_new_cluster.ts";
+import type { ForceOptions } from "../../../src/recovery/force/force_plan.ts";
 import { inspect } from "../../../src/recovery/inspect/inspect.ts";
 import { planRepair, repair } from "../../../src/recovery/repair/repair.ts";
 import {

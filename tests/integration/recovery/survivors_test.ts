@@ -16,9 +16,9 @@ import {
 import { EMPTY_CONF } from "../../../src/core/types.ts";
 import {
   forceNewCluster,
-  type ForceOptions,
   planForceNewCluster,
 } from "../../../src/recovery/force/force_new_cluster.ts";
+import type { ForceOptions } from "../../../src/recovery/force/force_plan.ts";
 import { installSnapshot } from "../../../src/rsm/restore_group.ts";
 import { inspect } from "../../../src/recovery/inspect/inspect.ts";
 import {

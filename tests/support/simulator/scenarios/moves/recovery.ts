@@ -17,10 +17,8 @@ import {
 } from "../../../../../src/contracts/storage.ts";
 import type { GroupId } from "../../../../../src/core/types.ts";
 import { forceWithClock } from "../../../../../src/recovery/force/force_from.ts";
-import {
-  createGroupWriter,
-  planFor,
-} from "../../../../../src/recovery/force/force_new_cluster.ts";
+import { createGroupWriter } from "../../../../../src/recovery/force/group_writer.ts";
+import { planFor } from "../../../../../src/recovery/force/force_plan.ts";
 import { isIssued } from "../../../../../src/recovery/groups/group_names.ts";
 import type { RecoveryClock } from "../../../../../src/recovery/groups/recovery_clock.ts";
 import {
