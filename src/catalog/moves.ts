@@ -208,7 +208,8 @@ export class Moves implements MoveSteps {
   /** See `RELEASE`. */
   releaseFor(name: string): number {
     const machine = this.#groups.options.newMachine(name, 0);
-    return internalsOf(machine).versions?.().own ?? machine.commandVersion ?? 1;
+    const versions = internalsOf(machine).effects?.versions();
+    return versions?.own ?? machine.commandVersion ?? 1;
   }
 
   async inspect(name: string, plan: MovePlan): Promise<StepOutput<"inspect">> {

@@ -177,7 +177,7 @@ function createClient<C, R, Q, A>(
 ): DurableClient<C, R, Q, A> {
   return createDurableClient({
     clock: systemClock(),
-    names: machine && internalsOf(machine()).names,
+    names: machine && internalsOf(machine()).defined?.names,
     timeoutMs: member.limits?.timeoutMs ?? 10_000,
     maxInputBytes: member.limits?.maxEntryBytes ?? MAX_VALUE_BYTES,
     addresses: objects,

@@ -45,7 +45,7 @@ export interface MemberAccess {
   readonly lifecycle: Readonly<
     Pick<MemberContext["announcer"], "isReady" | "stopped">
   >;
-  readonly hooks: Pick<MachineInternals, "names" | "sqlAccess" | "tasks">;
+  readonly hooks: Pick<MachineInternals, "defined" | "sql" | "tasks">;
   readonly feed: Pick<Feed, "budget" | "read">;
   readonly electionMs: number;
   /** Resolves when the member has stopped. */

@@ -122,11 +122,11 @@ export class CommandCodec<C> {
   readonly #limitsInput: boolean;
 
   constructor(machine: { readonly command: Schema<C> }) {
-    const { checksCommands, copiesBytes, fork, names } = internalsOf(machine);
+    const internals = internalsOf(machine);
     this.#parse = toParser(machine.command);
-    this.#limitsInput = names !== undefined;
-    this.#isSharing = copiesBytes === true;
-    this.#checksLog = fork === undefined && checksCommands !== true;
+    this.#limitsInput = internals.defined !== undefined;
+    this.#isSharing = internals.copiesBytes;
+    this.#checksLog = !internals.effects && !internals.checksCommands;
   }
 
   /**

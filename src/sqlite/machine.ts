@@ -28,6 +28,7 @@ import type {
 } from "../contracts/state_machine.ts";
 import { copyBytes, viewOf } from "../util/bytes.ts";
 import type { Clock } from "../util/clock.ts";
+import { noop } from "../util/tasks.ts";
 import {
   Connection,
   type ConnectionOptions,
@@ -89,7 +90,7 @@ export class SqliteMachine
   onApplied: ((part?: Part, isAccepted?: boolean) => void) | undefined;
   /** Set when the database is open. */
   sqlAccess: SqlAccess | undefined;
-  /** See `MachineInternals.purge`. Replaced when the database is open. */
+  /** See `ErasureHooks.preparePurge`. Replaced when the database is open. */
   purge: (options: PurgeWait) => Promise<void> = () =>
     Promise.reject(closedError());
   readonly #directory: CacheDirectory;
@@ -112,10 +113,14 @@ export class SqliteMachine
     this.scratch = new Scratch(this, this.#directory, options);
     setInternals(this, {
       copiesBytes: true,
-      sqlAccess: () => this.sqlAccess,
-      purge: (options) => this.purge(options),
-      applyPurge: () => {
-        this.#purgedVersion = this.summary.version;
+      sql: { access: () => this.sqlAccess },
+      erasure: {
+        preparePurge: (options) => this.purge(options),
+        applyPurge: () => {
+          this.#purgedVersion = this.summary.version;
+        },
+        hasUnreadHistory: () => false,
+        dropHistory: noop,
       },
     });
   }

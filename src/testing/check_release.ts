@@ -150,22 +150,21 @@ async function checkGroup(
   const runner = new MachineRunner(
     machine as ExtendedMachine<unknown, unknown, unknown, unknown>,
   );
-  if (runner.internals.checkRelease === undefined) {
+  const { defined } = runner.internals;
+  if (defined === undefined) {
     throw new TypeError(
       `${ACTION}: the machine must come from defineMachine()`,
     );
   }
-  runner.internals.attach?.({
+  defined.attach({
     groupName: () => name,
     historyId: () => runner.historyId,
     electionMs: Infinity,
     reviewProblems: noop,
   });
   await runner.restore(reader.manifest, reader.chunks());
-  runner.internals.checkRelease(maxEntryBytes, true);
-  do runner.checkRelease(maxEntryBytes); while (
-    runner.internals.isScanning?.()
-  );
+  defined.checkRelease(maxEntryBytes, true);
+  do runner.checkRelease(maxEntryBytes); while (defined.isScanning());
   const error = incompatibleError("serve it", runner.versions);
   if (error !== undefined) throw error;
 }

@@ -8,7 +8,7 @@ import { MemoryStorage } from "../../storage/memory.ts";
 import { MemoryNetwork } from "../../transports/memory.ts";
 import { callback, parseOptions, wholeNumber } from "../codec/options.ts";
 import { RaftError } from "../contracts/errors.ts";
-import { internalsOf } from "../contracts/machine_internals.ts";
+import { internalsOf, type TaskHooks } from "../contracts/machine_internals.ts";
 import { findProblemList } from "../contracts/problem_list.ts";
 import type {
   DueCommands,
@@ -291,9 +291,8 @@ class VirtualCluster<NewMachine extends () => unknown>
   async stop(id?: MemberId): Promise<void> {
     if (id !== undefined) return await this.#getInstance(id).group.stop();
     const leader = this.#leader();
-    if (leader?.context.runner.internals.tasks?.isWorking()) {
-      await this.#handBackTasks(leader);
-    }
+    const tasks = leader?.context.runner.internals.tasks;
+    if (leader && tasks?.isWorking()) await this.#handBackTasks(leader, tasks);
     // A leadership transfer would be futile, since the successor stops too.
     const isLeader = ({ group }: Instance) => group.status().role === "leader";
     const stops = this.#instances.map((start) => {
@@ -359,7 +358,7 @@ class VirtualCluster<NewMachine extends () => unknown>
       log: false,
       limits: {
         // A test must not depend on the memory of the computer that runs it.
-        maxStateBytes: internalsOf(own).stateBytes && 1 << 30,
+        maxStateBytes: internalsOf(own).quota && 1 << 30,
         ...options.limits,
       },
       machine,
@@ -383,10 +382,9 @@ class VirtualCluster<NewMachine extends () => unknown>
   }
 
   /** Otherwise, the next leader would count the stop as their crash. */
-  async #handBackTasks(leader: Instance): Promise<void> {
-    const { tasks } = leader.context.runner.internals;
-    tasks?.handBack(leader.group.closed.then(() => {}));
-    const isDone = () => !tasks?.isWorking() || this.#leader() !== leader;
+  async #handBackTasks(leader: Instance, tasks: TaskHooks): Promise<void> {
+    tasks.handBack(leader.group.closed.then(() => {}));
+    const isDone = () => !tasks.isWorking() || this.#leader() !== leader;
     // The members must stop in any case.
     await this.#until("stop", () => isDone() || undefined).catch(() => {});
   }
@@ -456,7 +454,7 @@ class VirtualCluster<NewMachine extends () => unknown>
         }
         // A restarted member may have the whole log before it hears of the leader.
         return appliedIndex >= wanted && known === leader.group.id &&
-          member?.runner.internals.isScanning?.() !== true;
+          member?.runner.internals.defined?.isScanning() !== true;
       }) || undefined;
     });
   }

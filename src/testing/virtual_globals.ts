@@ -10,6 +10,7 @@ import {
   internalsOf,
   type MachineInternals,
 } from "../contracts/machine_internals.ts";
+import { isRecord } from "../util/is_object.ts";
 import {
   replaceDate,
   type ReplacedGlobal,
@@ -37,6 +38,7 @@ const WITH_HANDLERS: readonly PropertyKey[] = [
 
 /** Hooks that read no clock, and are polled too often to replace the globals. */
 const GETTERS = [
+  "countWrites",
   "isScanning",
   "isWorking",
   "reservedBytes",
@@ -69,15 +71,20 @@ export function withVirtualGlobals<Machine extends object>(
     }
     return copy;
   };
-  const { fork, tasks } = internals;
+  const { effects } = internals;
   const hooks = virtualHooks({
     ...internals,
-    fork: fork && (() => {
-      const own = fork();
-      return { execute: virtual(own.execute.bind(own)) };
-    }),
-    tasks: tasks && virtualHooks(tasks),
+    effects: effects && {
+      ...effects,
+      fork: () => {
+        const own = effects.fork();
+        return { execute: virtual(own.execute.bind(own)) };
+      },
+    },
   });
+  for (const [name, capability] of Object.entries(hooks)) {
+    if (isRecord(capability)) hooks[name] = virtualHooks(capability);
+  }
   // Proxy a stand-in, because a proxy cannot replace the methods of a frozen
   // target. Methods are bound to the machine for the sake of its private
   // fields.

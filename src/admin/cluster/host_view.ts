@@ -281,7 +281,7 @@ export function hasTables(member: AnyGroup): member is AnyDefinedGroup {
 
 /** Returns the database of a member that `openDatabase` has started. */
 export function findDatabase(member: AnyGroup): SqlAccess | undefined {
-  return accessOf(member)?.hooks.sqlAccess?.();
+  return accessOf(member)?.hooks.sql?.access();
 }
 
 export function isWitness(member: AnyGroup): boolean {

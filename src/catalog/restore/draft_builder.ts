@@ -98,11 +98,11 @@ export class DraftBuilder {
   async load(backup: AsyncIterable<Uint8Array>): Promise<void> {
     const { action, from, group, name, replace } = this.#request;
     const machine = this.#groups.options.newMachine(name, group);
-    const { stateBytes } = internalsOf(machine);
+    const { quota } = internalsOf(machine);
     await readNamedGroup(
       backup,
       { action, from, name, replace },
-      (reader) => this.#store(reader, { hasQuota: stateBytes !== undefined }),
+      (reader) => this.#store(reader, { hasQuota: quota !== undefined }),
     );
     await this.#groups.startMember({ group, name }, machine);
     // A cluster's backup without any named groups looks like the backup of a
@@ -110,7 +110,7 @@ export class DraftBuilder {
     if (machine instanceof KvMachine && holdsCatalog(machine)) {
       throw new RangeError(`${action}: the backup contains only a catalog`);
     }
-    if (stateBytes) this.#checkQuota(stateBytes());
+    if (quota) this.#checkQuota(quota.stateBytes());
   }
 
   /**

@@ -1,6 +1,6 @@
 /**
  * Manages the fork on which a leader executes requests, if the machine
- * has `MachineInternals.fork`.
+ * has `EffectHooks`.
  *
  * An effect is correct only after exactly the entries that its fork has seen. By
  * Log Matching, every log that contains the effect also contains the leader's

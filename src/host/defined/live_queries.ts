@@ -189,10 +189,10 @@ export class LiveQueries {
     { subscriber, ...call }: NamedCall & { readonly subscriber: Subscriber },
     signal: AbortSignal,
   ): Promise<Reply> {
-    const { prerequisiteOf } = this.#context.runner.internals;
+    const { defined } = this.#context.runner.internals;
     const options = { consistency: "stale", signal } as const;
     const reply = await this.#group.read({ ...call, subscriber }, options);
-    if (prerequisiteOf?.(reply) === undefined) return reply as Reply;
+    if (defined?.prerequisiteOf(reply) === undefined) return reply as Reply;
     // The reply depends on initial values that another member might not share.
     // Only a linearizable read waits until they are stored.
     subscriber.unsubscribe?.();

@@ -7,7 +7,7 @@ import { classifyRelease } from "../../contracts/envelopes.ts";
 import type { LogIndex } from "../../core/types.ts";
 import type { MemberContext } from "../context/context.ts";
 
-/** Calls `MachineInternals.checkRelease`. */
+/** Calls `DefinedHooks.checkRelease`. */
 export class ReleaseChecks {
   /** True if this turn should call {@linkcode runSlice}. */
   isDue = false;
@@ -42,7 +42,7 @@ export class ReleaseChecks {
   /** Unlike {@linkcode isChecking}, includes a scan that only lists problems. */
   get #hasWork(): boolean {
     return this.isChecking ||
-      this.#context.runner.internals.isScanning?.() === true;
+      this.#context.runner.internals.defined?.isScanning() === true;
   }
 
   /**

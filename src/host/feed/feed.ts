@@ -298,7 +298,7 @@ export class Feed implements FeedObserver {
   /** Unlike decoding again, copying lets all readers share the strings. */
   #copyEvents({ decode, index, size }: FeedEntry): readonly unknown[] {
     // Only the events of a defined machine are known to be plain data.
-    const isPlain = this.#context.runner.internals.names !== undefined;
+    const isPlain = this.#context.runner.internals.defined !== undefined;
     if (!isPlain || size <= PAGE_BYTES) return decode();
     if (this.#decoded?.index !== index) {
       this.#decoded = { index, events: decode() };

@@ -8,9 +8,9 @@
  * @module
  */
 import {
-  type MachineInternals,
   type QuotaOwner,
   RESERVE,
+  type StateMeter,
   type StatePart,
 } from "../../contracts/machine_internals.ts";
 import { QUOTA_ADVICE } from "../../contracts/problem_list.ts";
@@ -213,25 +213,20 @@ export class StateMemory {
 /** The quota of one member whose machine measures its state. */
 export class StateQuota {
   readonly #memory: StateMemory;
-  readonly #measure: () => number;
-  readonly #parts: MachineInternals["stateParts"];
-  readonly #reserved: MachineInternals["reservedBytes"];
+  readonly #meter: StateMeter;
   readonly #usage: Usage;
   #isClosed = false;
 
   constructor(
     memory: StateMemory,
-    measure: () => number,
+    meter: StateMeter,
     ownBytes: number | undefined,
-    { group, isExempt = false, isHidden, reservedBytes, stateParts }:
+    { group, isExempt = false, isHidden }:
       & Pick<Usage, "group" | "isHidden">
-      & { readonly isExempt?: boolean }
-      & Pick<MachineInternals, "reservedBytes" | "stateParts">,
+      & { readonly isExempt?: boolean },
   ) {
     this.#memory = memory;
-    this.#measure = measure;
-    this.#parts = stateParts;
-    this.#reserved = reservedBytes;
+    this.#meter = meter;
     const isSharer = !isExempt || ownBytes === undefined;
     this.#usage = {
       group,
@@ -245,7 +240,7 @@ export class StateQuota {
   }
 
   get bytes(): number {
-    return this.#measure();
+    return this.#meter.stateBytes();
   }
 
   get maxBytes(): number {
@@ -289,14 +284,14 @@ export class StateQuota {
   /** Tells the host the current size of the state, and what a migration will add. */
   update(): void {
     if (this.#isClosed) return;
-    const reservedBytes = this.#reserved?.() ?? 0;
+    const reservedBytes = this.#meter.reservedBytes();
     this.#memory.resize(this.#usage, this.bytes + reservedBytes);
   }
 
   problems(): Problem[] {
     const { bytes, maxBytes } = this;
     if (bytes >= maxBytes) {
-      const size = describeSize(bytes, this.#parts?.());
+      const size = describeSize(bytes, this.#meter.stateParts());
       const why = this.#isClosed ? "" : this.#memory.explainShare(this.#usage);
       const { ownBytes } = this.#usage;
       const quota = [
@@ -311,7 +306,7 @@ export class StateQuota {
       }];
     }
     // The host warns about its own quota.
-    return warn("group", bytes, this.#usage.ownBytes, this.#parts);
+    return warn("group", bytes, this.#usage.ownBytes, this.#meter.stateParts);
   }
 
   /** Gives the member's share back to the host. */
@@ -327,7 +322,7 @@ function unusedOf(usage: Usage, minimum: number, bytes = usage.bytes): number {
 }
 
 /** Returns a size with its three largest parts. */
-function describeSize(total: number, parts: StatePart[] = []): string {
+function describeSize(total: number, parts: StatePart[]): string {
   const largest = parts.filter(([, bytes]) => bytes > 0)
     .sort((a, b) => b[1] - a[1]).slice(0, 3)
     .map(([name, bytes]) => `${name}: ${formatBytes(bytes)}`).join(", ");
@@ -338,14 +333,14 @@ function warn(
   owner: QuotaOwner,
   bytes: number,
   maxBytes: number,
-  parts?: () => StatePart[],
+  parts: () => StatePart[],
   heldBytes = 0,
 ): Problem[] {
   if (bytes < maxBytes * WARNING_RATIO) return [];
   const subject = owner === "host"
     ? "the groups of this host have"
     : "the state has";
-  const size = describeSize(bytes, parts?.());
+  const size = describeSize(bytes, parts());
   const quota = formatBytes(maxBytes);
   const limit = heldBytes === 0
     ? ", at which commands that add data fail"

@@ -37,7 +37,7 @@ export async function purgeMember<C, R, Q, A>(
   let index = runner.appliedIndex;
   if (!context.isWitness) {
     await untilMigrated(member, wait);
-    await runner.internals.purge?.(options);
+    await runner.internals.erasure?.preparePurge(options);
     // The entry follows all deletions. Once this member has applied it, it
     // accepts no earlier entry or snapshot, so nothing can bring them back.
     ({ index } = await propose(encodeControlEntry({ type: "purge" })));
@@ -59,7 +59,7 @@ async function untilMigrated<C, R, Q, A>(
   wait: ForwardableWait,
 ): Promise<void> {
   const { problems, reads, runner } = member;
-  if (runner.internals.versions === undefined) return;
+  if (!runner.canFork || runner.versions === null) return;
   await reads.barrier(wait);
   const { own = 0, stored = 0 } = runner.versions ?? {};
   if (stored === 0) return;
@@ -90,13 +90,13 @@ async function dropHistory(
   index: LogIndex,
   wait: Wait,
 ): Promise<void> {
-  const { context: { clock }, feed, runner: { internals } } = member;
+  const { context: { clock }, feed, runner } = member;
+  const { erasure } = runner.internals;
   const deadline = Math.min(wait.deadline, clock.now() + READER_GRACE_MS);
-  const isRead = () =>
-    !feed.hasUnread(index) && !internals.purgedHistory?.hasUnread();
+  const isRead = () => !feed.hasUnread(index) && !erasure?.hasUnreadHistory();
   await poll(member, { ...wait, deadline }, isRead);
   feed.drop(index);
-  internals.purgedHistory?.drop();
+  erasure?.dropHistory();
 }
 
 /** Returns false at the deadline. Uses a timer, as a quiesced member has no ticks. */

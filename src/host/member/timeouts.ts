@@ -77,8 +77,9 @@ export class Timeouts {
   ) {
     this.#context = context;
     this.#proposals = proposals;
-    const { quota, runner: { internals: { historyBytes } } } = context;
-    if (quota === undefined || historyBytes === undefined) return;
+    const { quota, runner: { internals: { loggedQuota } } } = context;
+    if (quota === undefined || loggedQuota === undefined) return;
+    const { historyBytes } = loggedQuota;
     context.share("histories", {
       measure: historyBytes,
       // An idle group may have sized its history when the host had fewer
@@ -139,7 +140,7 @@ export class Timeouts {
     const { core, runner } = this.#context;
     const leadership = this.#leadership;
     if (!leadership || core.appliedIndex < leadership.quotaIndex) return;
-    const command = runner.internals.quotaCommand?.();
+    const command = runner.internals.loggedQuota?.quotaCommand();
     if (command === undefined) return;
     // A new leader may still be replaying its log.
     if (core.termAt(core.appliedIndex) !== core.term) return;

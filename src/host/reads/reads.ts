@@ -106,7 +106,7 @@ export class Reads<Q, A> {
   #parked: Set<Read<Q, A>> | undefined;
   /** No read in `#parked` waits for a lower index. */
   #lowestParkedIndex: LogIndex = Infinity;
-  /** Reads that wait for a write. See `MachineInternals.prerequisiteOf`. */
+  /** Reads that wait for a write. See `DefinedHooks.prerequisiteOf`. */
   #provisional: Read<Q, A>[] = [];
   #isWriting = false;
   /** The leader has been asked to report the commits up to this index. */
@@ -472,7 +472,7 @@ export class Reads<Q, A> {
    * for the next turn instead of overtaking other reads.
    */
   #waitsForTurn(query: Q): boolean {
-    return this.#context.runner.internals.names !== undefined &&
+    return this.#context.runner.internals.defined !== undefined &&
       isObject(query) && query.subscriber !== undefined;
   }
 
@@ -495,7 +495,7 @@ export class Reads<Q, A> {
   #finish(read: Read<Q, A>, answer: A): void {
     if (read.isSettled || this.#requeueIfLeaseExpired(read)) return;
     const { core, runner } = this.#context;
-    const request = runner.internals.prerequisiteOf?.(answer);
+    const request = runner.internals.defined?.prerequisiteOf(answer);
     const canWrite = !this.#isWriting && core.leader !== null;
     if (request !== undefined && canWrite) this.#write(request);
     // A stale read never waits for other members.

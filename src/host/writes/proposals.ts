@@ -324,7 +324,7 @@ export class Proposals<R> {
   #mayCrashLeaders({ lostCount, lostIn }: Proposal<R>): boolean {
     const { core, runner } = this.#context;
     return lostCount >= MAX_LEADERS && core.term > lostIn &&
-      runner.internals.names !== undefined;
+      runner.internals.defined !== undefined;
   }
 
   #canSubmit({ forward }: Proposal<R>): boolean {
@@ -546,7 +546,8 @@ export class Proposals<R> {
       this.#retryOrReject(proposal, resultGone(proposal));
     } else {
       const { result } = outcome;
-      const refusal = this.#context.runner.internals.refusalOf?.(result);
+      const { loggedQuota } = this.#context.runner.internals;
+      const refusal = loggedQuota?.refusalOf(result);
       if (refusal !== undefined) return this.#calls.fail(proposal, refusal);
       this.#calls.resolve(proposal, { result, index: proposal.index, term });
     }

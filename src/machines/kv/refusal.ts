@@ -10,7 +10,7 @@ import type { KvResult } from "./types.ts";
 const REASON =
   "the store has reached the quota of its group or host. Delete keys, or raise `limits.maxStateBytes`";
 
-/** See `MachineInternals.refusalOf`. A control entry has no result. */
+/** See `LoggedQuotaHooks.refusalOf`. A control entry has no result. */
 export function refusalOf(result: KvResult | undefined): RaftError | undefined {
   if (result?.type === "full") {
     const message = `Cannot write: ${REASON}`;

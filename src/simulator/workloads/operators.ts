@@ -203,7 +203,7 @@ export class Operators {
     const runner = handle && LocalGroup.memberOf(handle)?.runner;
     const { own = 0, stored = 0 } = runner?.versions ?? {};
     // Its queries already show the state as its own release would migrate it.
-    const migrates = stored > 0 && runner?.internals.versions !== undefined;
+    const migrates = stored > 0 && runner?.canFork;
     const version = migrates ? Math.max(own, stored) : 0;
     const done = handle?.purge().then(() => {
       if (isWitness) return "purgeDone";

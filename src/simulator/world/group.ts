@@ -553,7 +553,7 @@ export class SimGroup implements GroupContext, MemberProgram {
 
   /** Each start of a member draws its own, so that the members differ. */
   #drawQuota({ isDefined, machine }: Handlers): number | undefined {
-    if (internalsOf(machine).stateBytes === undefined) return undefined;
+    if (internalsOf(machine).quota === undefined) return undefined;
     // The default would make the run depend on the computer's memory.
     return isDefined && this.options.host.hasSmallQuotas
       ? this.#quotaRandom.pick(SMALL_QUOTAS)
@@ -566,7 +566,8 @@ export class SimGroup implements GroupContext, MemberProgram {
     const release = releases.install(id);
     const machine = world.workload.machine(machineDisk, { group, id, release });
     if (release === 1) {
-      releases.firstVersion = internalsOf(machine).versions?.().own ?? 0;
+      releases.firstVersion = internalsOf(machine).effects?.versions()?.own ??
+        0;
     }
     releases.commandVersions.add(machine.commandVersion ?? 1);
     const random = this.#handlerRandom;

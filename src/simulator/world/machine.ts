@@ -117,20 +117,24 @@ export class WatchedMachine
     this.#machine = machine;
     this.commandVersion = machine.commandVersion;
     const internals = internalsOf(machine);
-    const { checkRelease, fork, prerequisiteOf } = internals;
-    if (group.world.workload.releaseCount === 2 && fork === undefined) {
+    const { defined, effects } = internals;
+    if (group.world.workload.releaseCount === 2 && effects === undefined) {
       this.#codec = new CommandCodec(machine);
     }
     setInternals(this, {
       ...internals,
-      fork: fork && (() => this.#watchFork(fork())),
-      checkRelease: checkRelease && ((bytes) => handlers.checkRelease(bytes)),
-      prerequisiteOf: prerequisiteOf &&
-        ((copy) => prerequisiteOf(this.#answers.get(copy as object))),
-      // `Handlers` reports the problems. It also makes handlers slow on purpose,
-      // which must not fail their calls.
-      problems: undefined,
-      attach: undefined,
+      effects: effects &&
+        { ...effects, fork: () => this.#watchFork(effects.fork()) },
+      defined: defined && {
+        ...defined,
+        checkRelease: (bytes) => handlers.checkRelease(bytes),
+        prerequisiteOf: (copy) =>
+          defined.prerequisiteOf(this.#answers.get(copy as object)),
+        // `Handlers` reports the problems. It also makes handlers slow on purpose,
+        // which must not fail their calls.
+        problems: () => [],
+        attach: () => {},
+      },
     });
     this.#group = group;
     this.#member = member;

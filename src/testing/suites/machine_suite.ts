@@ -384,7 +384,7 @@ class MachineFixture {
   async #logged(): Promise<unknown[]> {
     const machine = await this.open();
     const commands = this.options.commands.map(toParser(machine.command));
-    const fork = internalsOf(machine).fork?.();
+    const fork = internalsOf(machine).effects?.fork();
     if (fork === undefined) return commands;
     return commands.map((command, at) =>
       roundTrip(
@@ -411,7 +411,7 @@ class MachineFixture {
     }
     const before = log.map(copyBytes);
     const results = await machine.apply(batch);
-    if (internalsOf(machine).copiesBytes === true) {
+    if (internalsOf(machine).copiesBytes) {
       assertSame(log, before, "with copiesBytes, the log after apply");
       // Overwrite the buffers to catch a machine that retains them. A different
       // filler each time makes two such machines disagree.

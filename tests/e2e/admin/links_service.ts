@@ -14,7 +14,8 @@ await startMember({ ...JSON.parse(options), machine });
 
 /** Lets one URL slip through the release check, and then fail its migration. */
 function findHost(url: string): string {
-  return url === "late" && internalsOf(machine).versions?.().stored === 1
+  return url === "late" &&
+      internalsOf(machine).effects?.versions()?.stored === 1
     ? ""
     : new URL(url).host;
 }

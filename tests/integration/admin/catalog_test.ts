@@ -70,7 +70,14 @@ it("the dashboard, problems and errors call a group by its name", () =>
   withHosts(1, async (hosts) => {
     const { catalog } = await hosts.start(1, {
       newMachine: () =>
-        setInternals(new KvMachine(), { stateBytes: () => 2 ** 50 }),
+        setInternals(new KvMachine(), {
+          quota: {
+            stateBytes: () => 2 ** 50,
+            stateParts: () => [],
+            reservedBytes: () => 0,
+            limitState() {},
+          },
+        }),
     });
     const app = adminApp(catalog, OPTIONS);
     const shop = await catalog.create("shop");

@@ -178,7 +178,8 @@ describe("the groups of a host", () => {
         const group = at === 0 ? first : await catalog.create(`${at}`);
         for (let count = 0; count < 25; count++) await group.propose(put);
       }
-      const bytes = Number(memberOf(first).runner.internals.historyBytes?.());
+      const { loggedQuota } = memberOf(first).runner.internals;
+      const bytes = Number(loggedQuota?.historyBytes());
       assert(bytes <= LIMIT / 4, `${bytes}`);
     }));
 

@@ -5,50 +5,79 @@ import {
   internalsOf,
   type MachineInternals,
   setInternals,
-  type TaskHooks,
 } from "../../../src/contracts/machine_internals.ts";
 import { startTestCluster } from "../../../src/testing/test_cluster.ts";
 import { withVirtualGlobals } from "../../../src/testing/virtual_globals.ts";
 import { Journal } from "../../support/host/machines.ts";
 
-/** The compiler keeps this list complete. */
-const HOOKS = Object.keys(
-  {
-    applyPurge: true,
+/** Has the members and the capabilities of `T`, with `true` for each hook. */
+type Outline<T> = {
+  [Name in keyof T]-?: undefined extends T[Name]
+    ? Record<keyof NonNullable<T[Name]>, true>
+    : true;
+};
+
+/** The compiler keeps this complete. */
+const OUTLINE: Outline<MachineInternals> = {
+  checksCommands: true,
+  copiesBytes: true,
+  countWrites: true,
+  shareBudget: true,
+  effects: { fork: true, isRepair: true, versions: true },
+  defined: {
     attach: true,
     checkRelease: true,
-    checksCommands: true,
-    copiesBytes: true,
-    countWrites: true,
     dropTimers: true,
-    fork: true,
-    historyBytes: true,
-    isRepair: true,
     isScanning: true,
     names: true,
     prerequisiteOf: true,
     problems: true,
-    purge: true,
-    quotaCommand: true,
-    refusalOf: true,
-    purgedHistory: true,
-    stateBytes: true,
-    stateParts: true,
+  },
+  tasks: {
+    drain: true,
+    handBack: true,
+    isWorking: true,
+    names: true,
+    work: true,
+  },
+  quota: {
     limitState: true,
     reservedBytes: true,
-    shareBudget: true,
-    sqlAccess: true,
-    tasks: true,
-    versions: true,
-  } satisfies Record<keyof MachineInternals, true>,
-);
+    stateBytes: true,
+    stateParts: true,
+  },
+  loggedQuota: { historyBytes: true, quotaCommand: true, refusalOf: true },
+  erasure: {
+    applyPurge: true,
+    dropHistory: true,
+    hasUnreadHistory: true,
+    preparePurge: true,
+  },
+  sql: { access: true },
+};
+
+/** Lists the members of an object, and those of its capabilities. */
+function membersOf(internals: object): [string, unknown][] {
+  return Object.entries(internals).flatMap((member) =>
+    typeof member[1] === "object" ? [member, ...membersOf(member[1])] : [member]
+  );
+}
+
+/** Replaces each hook of an outline with one that reads the clock. */
+function toClocks(outline: object): object {
+  const toClock = (value: object | true) =>
+    value === true ? () => Date.now() : toClocks(value);
+  return Object.fromEntries(
+    Object.entries(outline).map(([name, value]) => [name, toClock(value)]),
+  );
+}
 
 describe("the internals of a machine", () => {
   it("are not taken from the members of an application's class", async () => {
     const read = new Set<string>();
     const newMachine = () => {
       const machine = new Journal();
-      for (const name of HOOKS) {
+      for (const name of new Map(membersOf(OUTLINE)).keys()) {
         Object.defineProperty(machine, name, { get: () => read.add(name) });
       }
       return machine;
@@ -63,18 +92,16 @@ describe("the internals of a machine", () => {
   });
 
   it("all pass through the test kit's wrapper, and see its clock", () => {
-    const hooks = HOOKS.filter((name) => name !== "fork" && name !== "tasks");
-    const taskHooks = ["drain", "handBack", "isWorking", "work"];
-    const clocks = (names: string[]): object =>
-      Object.fromEntries(names.map((name) => [name, () => Date.now()]));
+    const clocks = toClocks(OUTLINE) as MachineInternals;
+    const fork = () => ({ execute: () => Date.now() });
     const machine = setInternals({}, {
-      ...clocks(hooks),
-      tasks: clocks(taskHooks) as TaskHooks,
-      fork: () => ({ execute: () => Date.now() }),
+      ...clocks,
+      effects: clocks.effects && { ...clocks.effects, fork },
     });
     const globals = { now: () => 0, wallNow: () => 7 };
     const wrapped = internalsOf(withVirtualGlobals(machine, globals));
     const clockless = [
+      "countWrites",
       "isScanning",
       "isWorking",
       "reservedBytes",
@@ -82,13 +109,13 @@ describe("the internals of a machine", () => {
       "stateParts",
       "versions",
     ];
-    const all = { ...wrapped, ...wrapped.tasks };
-    assertEquals(
-      [...hooks, ...taskHooks].filter((name) => Reflect.get(all, name)() !== 7)
-        .sort(),
-      clockless,
+    const members = membersOf(wrapped);
+    assertEquals(members.length, membersOf(OUTLINE).length);
+    const withRealClock = members.filter(([name, hook]) =>
+      name !== "fork" && typeof hook === "function" && hook() !== 7
     );
+    assertEquals(withRealClock.map(([name]) => name).sort(), clockless);
     const entry = { index: 1, term: 1, maxBytes: 1 };
-    assertEquals(wrapped.fork?.().execute(null, entry), 7);
+    assertEquals(wrapped.effects?.fork().execute(null, entry), 7);
   });
 });

@@ -4,14 +4,18 @@
  * @module
  */
 import process from "node:process";
-import { assertEquals, assertInstanceOf } from "@std/assert";
+import { assert, assertEquals, assertInstanceOf } from "@std/assert";
 import type { GroupOf } from "../../../../mod.ts";
 import { decodeOwnCbor, encodeCbor } from "../../../../src/codec/cbor.ts";
 import {
+  type DefinedHooks,
+  type EffectHooks,
   internalsOf,
   type MachineFork,
   type MachineInternals,
+  type QuotaHooks,
 } from "../../../../src/contracts/machine_internals.ts";
+import type { MachineVersions } from "../../../../src/contracts/state_machine.ts";
 import type {
   NamedCall,
   Reply,
@@ -43,25 +47,24 @@ export function untyped(newMachine: () => unknown): TableMachine {
   return machine;
 }
 
-type DefinedHook =
-  | "attach"
-  | "checkRelease"
-  | "fork"
-  | "isScanning"
-  | "prerequisiteOf"
-  | "limitState"
-  | "shareBudget"
-  | "stateBytes"
-  | "stateParts"
-  | "problems"
-  | "versions";
+type AllHooks =
+  & { versions(): MachineVersions }
+  & DefinedHooks
+  & Omit<EffectHooks, "versions">
+  & QuotaHooks
+  & Pick<MachineInternals, "shareBudget">;
 
-/** Returns the internals of a defined machine, which has all of these hooks. */
-export function hooksOf(
-  machine: object,
-): { [Name in DefinedHook]: NonNullable<MachineInternals[Name]> } {
+/** Returns the hooks of a defined machine's capabilities in one object. */
+export function hooksOf(machine: object): AllHooks {
   assertInstanceOf(machine, TableMachine);
-  return internalsOf(machine) as ReturnType<typeof hooksOf>;
+  const { defined, effects, quota, shareBudget } = internalsOf(machine);
+  assert(defined && effects && quota);
+  const versions = () => {
+    const found = effects.versions();
+    assert(found);
+    return found;
+  };
+  return { ...defined, ...effects, ...quota, shareBudget, versions };
 }
 
 /** Sets the time limit of a member with this election timeout. */

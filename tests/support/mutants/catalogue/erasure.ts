@@ -138,7 +138,7 @@ export const ERASURE_BUGS: readonly Mutant[] = [
     what: "a stalled watch preserves the history of a key-value store",
     tests: MEMBER_TESTS,
     patches: [{
-      find: `internals.purgedHistory?.drop();`,
+      find: `erasure?.dropHistory();`,
       replace: ``,
     }],
   },

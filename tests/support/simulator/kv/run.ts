@@ -279,11 +279,15 @@ class ObservedMachine extends KvMachine {
     super({ history });
     this.#observer = observer;
     const internals = internalsOf(this);
+    const { erasure } = internals;
     setInternals(this, {
       ...internals,
-      applyPurge: () => {
-        internals.applyPurge?.();
-        observer.purged(this.revision);
+      erasure: erasure && {
+        ...erasure,
+        applyPurge: () => {
+          erasure.applyPurge();
+          observer.purged(this.revision);
+        },
       },
     });
   }

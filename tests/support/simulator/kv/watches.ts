@@ -96,7 +96,7 @@ export class WatchClients {
     setInternals(machine, {
       ...internals,
       shareBudget: (budget) =>
-        internals.shareBudget?.({
+        internals.shareBudget({
           get hasTime() {
             return budget.hasTime;
           },

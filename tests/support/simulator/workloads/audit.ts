@@ -158,7 +158,7 @@ export class EffectAudit implements HandlerAudit {
     // A leader counts the overhead of its applied state, which may be behind.
     const lag = this.#own.overheadBytes - overheadBytes;
     this.quota = (scale) => scale * execution.quota + lag;
-    let expected = internalsOf(machine).fork?.().execute(
+    let expected = internalsOf(machine).effects?.fork().execute(
       execution.request,
       execution.place,
     );

@@ -4,10 +4,7 @@
  * @module
  */
 import { RaftError } from "../../../../src/contracts/errors.ts";
-import {
-  type MachineFork,
-  setInternals,
-} from "../../../../src/contracts/machine_internals.ts";
+import type { MachineFork } from "../../../../src/contracts/machine_internals.ts";
 import type {
   CommittedCommand,
   DueCommands,
@@ -30,6 +27,7 @@ import {
   type RegisterResult,
   type RegisterShares,
 } from "./registers.ts";
+import { setEffects } from "../../machines/effects.ts";
 
 /** A write, together with what its leader assumed when it executed the write. */
 interface RegisterEffect extends RegisterCommand {
@@ -82,7 +80,7 @@ export function forkingRegisters(
 class ForkingRegisters extends RegisterMachine {
   constructor(disk: MachineDisk | undefined) {
     super(disk);
-    setInternals(this, { fork: () => this.fork() });
+    setEffects(this, { fork: () => this.fork() });
   }
 
   protected fork(): RegisterFork {
@@ -132,7 +130,7 @@ class VersionedRegisters extends ForkingRegisters {
   constructor(disk: MachineDisk | undefined, own: number) {
     super(disk);
     this.#own = own;
-    setInternals(this, {
+    setEffects(this, {
       fork: () => this.fork(),
       versions: () => this.versions,
     });

@@ -53,7 +53,7 @@ export async function outlastHarmfulTimer(
   });
   onTimers.delete(group);
   const machine = handlers()?.own;
-  const problems = (machine && internalsOf(machine).problems?.()) ?? [];
+  const problems = (machine && internalsOf(machine).defined?.problems()) ?? [];
   if (problems.some(({ code }) => code === "timerQuarantined")) {
     world.marks.hit("timerQuarantined");
   }

@@ -29,7 +29,7 @@ export function checkQuota(
   marks: MarkCounter,
 ): void {
   if (quota >= AMPLE_QUOTA) return;
-  const counted = internalsOf(machine).stateBytes?.();
+  const counted = internalsOf(machine).quota?.stateBytes();
   const bytes = recountBytes(machine);
   if (counted !== bytes) {
     fail(

@@ -6,10 +6,7 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { isRaftError, RaftError } from "../../../../src/contracts/errors.ts";
-import {
-  type MachineFork,
-  setInternals,
-} from "../../../../src/contracts/machine_internals.ts";
+import type { MachineFork } from "../../../../src/contracts/machine_internals.ts";
 import { Journal } from "../../../support/host/machines.ts";
 import { fulfilled, isolate } from "../../../support/host/outcomes.ts";
 import {
@@ -19,6 +16,7 @@ import {
   withWorld,
   type World,
 } from "../../../support/host/world.ts";
+import { setEffects } from "../../../support/machines/effects.ts";
 
 /**
  * A journal whose leader numbers the lines. A request that is a number becomes a
@@ -31,7 +29,7 @@ class NumberedJournal extends Journal {
 
   constructor() {
     super();
-    setInternals(this, { fork: () => this.#fork() });
+    setEffects(this, { fork: () => this.#fork() });
   }
 
   #fork(): MachineFork {

@@ -6,7 +6,6 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { isRaftError } from "../../../../src/contracts/errors.ts";
-import { setInternals } from "../../../../src/contracts/machine_internals.ts";
 import type {
   DueCommands,
   MachineVersions,
@@ -25,6 +24,7 @@ import {
   withWorld,
   type World,
 } from "../../../support/host/world.ts";
+import { setEffects } from "../../../support/machines/effects.ts";
 
 const ELECTION_TICKS = 10;
 const ELECTION_MS = ELECTION_TICKS * TICK_MS;
@@ -36,7 +36,7 @@ class Release extends Journal {
   constructor(own: number) {
     super();
     this.#own = own;
-    setInternals(this, {
+    setEffects(this, {
       fork: () => ({ execute: (request) => `${own}:${request}` }),
       versions: () => this.versions,
     });

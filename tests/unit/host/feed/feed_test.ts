@@ -25,6 +25,7 @@ import {
   withWorld,
   write,
 } from "../../../support/host/world.ts";
+import { setEffects } from "../../../support/machines/effects.ts";
 
 /** A journal with one event for each word of a line. */
 class Words extends Journal {
@@ -497,7 +498,7 @@ describe("an iteration of watch()", () => {
 
   it("throws outdated if the state is newer than the release", () =>
     withWorld(1, async (world) => {
-      const machine: Journal = setInternals(new Journal(), {
+      const machine: Journal = setEffects(new Journal(), {
         fork: () => ({ execute: String }),
         versions: () => ({
           own: 1,

@@ -29,9 +29,17 @@ function newMemory(): StateMemory {
   );
 }
 
+const meterOf = (stateBytes: () => number) => ({
+  stateBytes,
+  stateParts: () => [],
+  reservedBytes: () => 0,
+});
+
 function addState(memory: StateMemory, fixedBytes?: number, group = 1) {
   let bytes = 0;
-  const quota = new StateQuota(memory, () => bytes, fixedBytes, { group });
+  const quota = new StateQuota(memory, meterOf(() => bytes), fixedBytes, {
+    group,
+  });
   const grow = (more: number) => {
     bytes += more;
     quota.update();
@@ -57,7 +65,7 @@ describe("the default quota", () => {
     const memory = new StateMemory(1, undefined, () => {
       throw new Error("Not permitted");
     });
-    const lone = new StateQuota(memory, () => 0, 1_000, {
+    const lone = new StateQuota(memory, meterOf(() => 0), 1_000, {
       group: 1,
       isExempt: true,
     });

@@ -1,7 +1,6 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { setInternals } from "../../../../src/contracts/machine_internals.ts";
 import {
   TURN_MS,
   TurnBudget,
@@ -21,6 +20,7 @@ import {
 } from "../../../support/host/world.ts";
 import { present } from "../../../support/present.ts";
 import { Random } from "../../../support/random.ts";
+import { setEffects } from "../../../support/machines/effects.ts";
 
 const KINDS = [
   "linearizable",
@@ -45,7 +45,7 @@ interface Burst {
 function costlyMachine(clock: ManualClock): TestMachine {
   const spend = (costMs: unknown) => clock.skip(Number(costMs));
   const query = (costMs: unknown) => (spend(costMs), []);
-  return setInternals(Object.assign(new Journal(), { query }), {
+  return setEffects(Object.assign(new Journal(), { query }), {
     fork: () => ({ execute: (costMs) => (spend(costMs), "done") }),
   });
 }

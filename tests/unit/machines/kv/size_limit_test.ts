@@ -33,14 +33,14 @@ const put = (key: string, bytes = 500) =>
 
 function withQuota(bytes: number, options?: KvOptions): KvMachine {
   const machine = new KvMachine(options);
-  internalsOf(machine).limitState?.(() => bytes, () => bytes);
+  internalsOf(machine).quota?.limitState(() => bytes, () => bytes);
   return machine;
 }
 
 describe("KvMachine with a quota", () => {
   it("sizes its history by an even share, because other groups have one too", () => {
     const machine = new KvMachine();
-    internalsOf(machine).limitState?.(() => 1 << 30, () => 1 << 20);
+    internalsOf(machine).quota?.limitState(() => 1 << 30, () => 1 << 20);
     const [command] = machine.dueCommands(0, 1)?.commands ?? [];
     assert(command?.type === "setHistory");
     assertEquals(command.bytes, 1 << 19);

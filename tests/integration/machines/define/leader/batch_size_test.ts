@@ -6,6 +6,10 @@ import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import * as z from "zod";
 import { defineMachine, Table } from "../../../../../mod.ts";
+import {
+  internalsOf,
+  type MachineFork,
+} from "../../../../../src/contracts/machine_internals.ts";
 import { BATCH, decodeBatch } from "../../../../../src/codec/batch.ts";
 import {
   parseCall,
@@ -51,10 +55,9 @@ function withCallers(
   });
   const newObserved = () => {
     const machine = newStore();
-    const hooks = hooksOf(machine);
-    const { fork } = hooks;
-    hooks.fork = () => {
-      const inner = fork();
+    const { fork: ownFork } = hooksOf(machine);
+    const fork = (): MachineFork => {
+      const inner = ownFork();
       return {
         execute(request, entry) {
           const effect = inner.execute(request, entry);
@@ -67,6 +70,7 @@ function withCallers(
         },
       };
     };
+    Object.assign(internalsOf(machine).effects ?? {}, { fork });
     return machine;
   };
   return withTrio(newObserved, ({ world, [role]: member }) => {

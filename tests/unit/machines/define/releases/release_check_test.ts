@@ -3,6 +3,7 @@ import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import * as z from "zod";
 import * as z3 from "zod/v3";
 import { defineMachine, Table } from "../../../../../mod.ts";
+import { internalsOf } from "../../../../../src/contracts/machine_internals.ts";
 import { fingerprint } from "../../../../../src/machines/define/state/fingerprint.ts";
 import {
   checkRelease,
@@ -371,11 +372,12 @@ describe("a group whose members all get a new release at once", () => {
         const machine = untyped(throwing);
         const check = hooksOf(machine).checkRelease;
         let turnsAsLeader = 0;
-        hooksOf(machine).checkRelease = (maxBytes) => {
+        const checkRelease = (maxBytes: number) => {
           const member = cluster.member(1);
           if (member === first || member.status().role !== "leader") return;
           if (++turnsAsLeader > 200) check(maxBytes);
         };
+        Object.assign(internalsOf(machine).defined ?? {}, { checkRelease });
         return machine as unknown as ReturnType<typeof throwing>;
       };
       const { ready, versions } = (await cluster.restart(1, slow)).status();
