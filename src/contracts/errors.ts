@@ -508,3 +508,98 @@ export function messageOf(thrown: unknown): string {
     return `a thrown ${typeof thrown}`;
   }
 }
+
+/**
+ * The two parts of a message such as "Cannot read: there is no leader". An error
+ * keeps them apart, so that no code has to take its message to pieces.
+ */
+export interface Wording {
+  /** What has failed, such as `Cannot read`. */
+  readonly action: string;
+  readonly reason: string;
+}
+
+/** The key of an error's wording, which is hidden from applications. */
+const WORDING = Symbol.for("@balsa/raft/wording");
+
+/** The public fields that `RaftError` adds to `Error`, apart from its code. */
+type Detail = Exclude<
+  keyof RaftError,
+  keyof Error | "code" | "httpStatus" | "retryable"
+>;
+
+/** A `RaftError` without its cause, as plain data. A wire may omit details. */
+export interface ErrorData extends Pick<RaftErrorOptions, Detail> {
+  readonly code: RaftErrorCode;
+  readonly message: string;
+  readonly wording?: Wording | undefined;
+}
+
+/** Does not compile until it copies every field of `RaftError`. */
+export function toErrorData(error: RaftError): Required<ErrorData> {
+  const { code, file, index, issues, leader, movedTo, offset, outcome } = error;
+  const details = { file, index, issues, leader, movedTo, offset, outcome };
+  const wording = Reflect.get(error, WORDING);
+  return { code, message: error.message, wording, ...details };
+}
+
+export function fromErrorData(data: ErrorData, cause?: unknown): RaftError {
+  const error = new RaftError(data.code, data.message, { ...data, cause });
+  return Object.defineProperty(error, WORDING, { value: data.wording });
+}
+
+/** Copies an error with its cause. A change to `undefined` clears a field. */
+export function copyError(
+  error: RaftError,
+  changes: Partial<ErrorData> & Pick<RaftErrorOptions, "cause">,
+): RaftError {
+  // The old wording would contradict a new message.
+  const reworded = "message" in changes && { wording: undefined };
+  const { cause } = error;
+  const data = { ...toErrorData(error), cause, ...reworded, ...changes };
+  return fromErrorData(data, data.cause);
+}
+
+/** Creates an error whose message is `${action}: ${reason}`. */
+export function actionError(
+  code: RaftErrorCode,
+  action: string,
+  reason: string,
+  options: RaftErrorOptions = {},
+): RaftError {
+  const [message, wording] = [`${action}: ${reason}`, { action, reason }];
+  return fromErrorData({ ...options, code, message, wording }, options.cause);
+}
+
+/**
+ * Restates an error as the failure of another action, and makes it the cause.
+ * The code, the details and the reason stay, unless `changes` replaces them.
+ */
+export function withAction(
+  cause: RaftError,
+  action: string,
+  changes: RaftErrorOptions & { readonly reason?: string } = {},
+): RaftError {
+  const { reason = reasonOf(cause) } = changes;
+  const options = { ...toErrorData(cause), cause, ...changes };
+  return actionError(cause.code, action, reason, options);
+}
+
+/** Returns what has failed, if the error comes from {@linkcode actionError}. */
+export function actionOf(error: RaftError): string | undefined {
+  return toErrorData(error).wording?.action;
+}
+
+/** Returns the message without its action, or all of it if that is unknown. */
+export function reasonOf(error: RaftError): string {
+  return toErrorData(error).wording?.reason ?? error.message;
+}
+
+/** Returns the whole message, for use in the middle of another one. */
+export function toClause(error: RaftError): string {
+  const action = actionOf(error);
+  if (action === undefined) return error.message;
+  return `${action.charAt(0).toLowerCase()}${action.slice(1)}: ${
+    reasonOf(error)
+  }`;
+}

@@ -4,7 +4,14 @@
  *
  * @module
  */
-import { isRaftError, RaftError } from "../../contracts/errors.ts";
+import {
+  actionError,
+  actionOf,
+  isRaftError,
+  type RaftError,
+  toClause,
+  withAction,
+} from "../../contracts/errors.ts";
 import { refuseUndefined } from "../../contracts/named_calls.ts";
 import type { WaitOptions } from "../../host/options.ts";
 import type { LocalHost } from "../../host/raft_host.ts";
@@ -28,6 +35,9 @@ import { describeMove } from "../list/pending.ts";
 import type { CatalogChangeOptions } from "../types.ts";
 
 export const POLL_MS = 25;
+
+/** Follows the action of a call that has timed out. */
+const IN_TIME = " in time";
 
 /** The deadline, abort signal and error context of one call. */
 export interface CatalogWait extends QueuedCall {
@@ -95,9 +105,8 @@ export class CallSteps {
   ): CatalogReceipt | undefined {
     const receipt = this.#groups.entries.receiptOf(keyed);
     if (receipt === undefined || receipt.call === keyed.call) return receipt;
-    const message =
-      `${wait.action}: its idempotency key was already used for another call`;
-    throw new RaftError("keyReused", message, { outcome: "notAppended" });
+    const reason = "its idempotency key was already used for another call";
+    throw callRefused(wait, "keyReused", reason);
   }
 
   /**
@@ -115,9 +124,8 @@ export class CallSteps {
     } catch (error) {
       if (!isRaftError(error, "storeFull")) throw error;
     }
-    const message =
-      `${wait.action}: the catalog is full in "${this.#host.deployment}"`;
-    throw new RaftError("storeFull", message, { outcome: "notAppended" });
+    const reason = `the catalog is full in "${this.#host.deployment}"`;
+    throw callRefused(wait, "storeFull", reason);
   }
 
   /**
@@ -135,34 +143,41 @@ export class CallSteps {
       const reason = findObstacle(isLate);
       if (reason === null) return;
       if (this.#groups.ended.aborted) {
-        const message = `${action}: the catalog has stopped`;
-        throw new RaftError("stopped", message, { outcome });
+        const reason = "the catalog has stopped";
+        throw actionError("stopped", action, reason, { outcome });
       }
       if (isLate) {
         const sequel = outcome === "notAppended"
           ? ""
           : ". The hosts continue in the background";
-        const message = `${action} in time: ${reason}${sequel}`;
-        throw new RaftError("timeout", message, { outcome });
+        const late = action + IN_TIME;
+        throw actionError("timeout", late, reason + sequel, { outcome });
       }
       await sleep(POLL_MS, { clock, signal });
     }
   }
 }
 
-export function groupExists({ action }: CatalogWait, hint = ""): RaftError {
-  const message = `${action}: it already exists${hint}`;
-  return new RaftError("groupExists", message, { outcome: "notAppended" });
+/** Creates the error for a call that has had no effect. */
+export function callRefused(
+  { action }: CatalogWait,
+  code: RaftError["code"],
+  reason: string,
+): RaftError {
+  return actionError(code, action, reason, { outcome: "notAppended" });
+}
+
+export function groupExists(wait: CatalogWait, hint = ""): RaftError {
+  return callRefused(wait, "groupExists", `it already exists${hint}`);
 }
 
 /** @throws {RaftError} `groupMoving` if the group is moving. */
 export function refuseMoving(
-  { action }: CatalogWait,
+  wait: CatalogWait,
   entry: CatalogEntry | undefined,
 ): void {
   if (entry?.stage !== "active" || !entry.move || entry.isCanceled) return;
-  const message = `${action}: ${describeMove(entry.name, entry.move)}`;
-  throw new RaftError("groupMoving", message, { outcome: "notAppended" });
+  throw callRefused(wait, "groupMoving", describeMove(entry.name, entry.move));
 }
 
 /** @throws {RaftError} `groupMoved` if a name has moved to another cluster. */
@@ -173,10 +188,8 @@ export function refuseMoved(
     ". With the option `force`, both clusters would serve a group with this name",
 ): void {
   if (movedTo === undefined) return;
-  const message = `${action}: it has moved to ${
-    JSON.stringify(movedTo)
-  }${hint}`;
-  throw new RaftError("groupMoved", message, {
+  const reason = `it has moved to ${JSON.stringify(movedTo)}${hint}`;
+  throw actionError("groupMoved", action, reason, {
     movedTo,
     outcome: "notAppended",
   });
@@ -187,10 +200,11 @@ export function runStep<T>(wait: CatalogWait, step: Promise<T>): Promise<T> {
   const { action, outcome, signal } = wait;
   return step.catch((cause) => {
     signal?.throwIfAborted();
+    if (!isRaftError(cause)) throw cause;
     // Keep an error that already names the action. It comes from an inner step,
     // whose outcome is more precise.
-    if (!isRaftError(cause) || cause.message.startsWith(action)) throw cause;
-    const message = `${action}: ${cause.message.replace(/^Cannot/, "cannot")}`;
-    throw new RaftError(cause.code, message, { cause, outcome });
+    const failed = actionOf(cause);
+    if (failed === action || failed === action + IN_TIME) throw cause;
+    throw withAction(cause, action, { outcome, reason: toClause(cause) });
   });
 }

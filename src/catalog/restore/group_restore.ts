@@ -6,10 +6,11 @@
  *
  * @module
  */
-import { isRaftError, RaftError } from "../../contracts/errors.ts";
+import { isRaftError, RaftError, withAction } from "../../contracts/errors.ts";
 import type { GroupId } from "../../core/types.ts";
 import { scaleToElections } from "../../host/access.ts";
 import {
+  callRefused,
   type CallSteps,
   type CatalogWait,
   groupExists,
@@ -149,10 +150,10 @@ export class GroupRestore {
     if (!force && !move) refuseMoved(wait, this.#groups.entries.movedTo(name));
     refuseMoving(wait, old);
     if (old === undefined && replace) {
-      throw new RaftError(
+      throw callRefused(
+        wait,
         "unknownGroup",
-        `${wait.action}: this cluster has no group with this name, so there is nothing to replace. To create it, leave out the option \`replace\``,
-        { outcome: "notAppended" },
+        "this cluster has no group with this name, so there is nothing to replace. To create it, leave out the option `replace`",
       );
     }
     if (old && move && !(replace && groupOf(old) === move.group)) {
@@ -196,17 +197,15 @@ export class GroupRestore {
       if (this.#old !== old) return;
       if (cause.code === "groupMoving") {
         if (moveOf(old) || this.#call.options.force) return;
-        throw new RaftError(
+        throw callRefused(
+          wait,
           cause.code,
-          `${wait.action}: the old group is fenced because it may have moved to another cluster, but the catalog has no record of that move. If no other cluster serves the group, use the option \`force\``,
-          { outcome: "notAppended" },
+          "the old group is fenced because it may have moved to another cluster, but the catalog has no record of that move. If no other cluster serves the group, use the option `force`",
         );
       }
-      throw new RaftError(
-        cause.code,
-        `${wait.action}: the old group is unavailable, so it cannot be replaced (${cause.message}). ${IF_FAILED}`,
-        { cause, outcome: "notAppended" },
-      );
+      const reason =
+        `the old group is unavailable, so it cannot be replaced (${cause.message}). ${IF_FAILED}`;
+      throw withAction(cause, wait.action, { outcome: "notAppended", reason });
     });
   }
 
