@@ -91,9 +91,7 @@ export async function requestUpgrade(stub: Stub): Promise<Response> {
 /** Returns the open socket of a response from {@linkcode requestUpgrade}. */
 export async function acceptSocket(response: Response): Promise<WebSocketLike> {
   const socket: PairedSocket | null = Reflect.get(response, "webSocket");
-  if (socket === null) {
-    throw new Error(`Cannot connect: ${await response.text()}`);
-  }
+  if (socket === null) throw new Error(await response.text());
   socket.accept();
   return socket;
 }

@@ -71,12 +71,11 @@ function openStream(
     // After GOAWAY, the server accepts no new requests. Destroy the channel, so
     // that the link opens a new connection (H128).
     failed: ({ code, message }) => {
+      const reason = message || "the server closed it";
       channel.fail(
         code === INADEQUATE_SECURITY
-          ? new HandshakeError(`Cannot connect: ${message}`)
-          : new Error(
-            `Cannot use the connection: ${message || "the server closed it"}`,
-          ),
+          ? new HandshakeError(message)
+          : new Error(`Cannot use the connection: ${reason}`),
       );
       socket.destroy();
     },

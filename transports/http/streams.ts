@@ -45,7 +45,7 @@ const isUnavailable = (status: number): boolean =>
 
 /** Returns the error for a response without frames. */
 export function statusToError(status: number): DialError | HandshakeError {
-  const message = `Cannot connect: HTTP status ${status}`;
+  const message = `HTTP status ${status}`;
   return isUnavailable(status)
     ? new DialError(message, { refused: false })
     : new HandshakeError(message);

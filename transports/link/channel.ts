@@ -193,7 +193,7 @@ export class DialError extends Error {
   }
 }
 
-/** One of the hosts refuses the connection. */
+/** One of the hosts refuses the connection. The message is only the reason. */
 export class HandshakeError extends Error {
   override readonly name = "HandshakeError";
 }

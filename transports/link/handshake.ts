@@ -193,13 +193,13 @@ async function greet<Response>(
 async function nextResponse(reader: FrameReader): Promise<Frame> {
   const frame = await reader.next();
   if (frame === null) {
-    throw new DialError("Cannot connect: the peer closed the connection", {
+    throw new DialError("the peer closed the connection", {
       refused: false,
     });
   }
   if (frame.kind !== FRAME_KIND.refusal) return frame;
   const { code, message } = decodeControl("refusal", frame.body);
-  throw new HandshakeError(`Cannot connect: ${code}: ${message}`);
+  throw new HandshakeError(`${code}: ${message}`);
 }
 
 function expectResponse<Kind extends "accept" | "address">(
@@ -208,7 +208,7 @@ function expectResponse<Kind extends "accept" | "address">(
 ): Control<Kind> {
   if (kind === FRAME_KIND[expected]) return decodeControl(expected, body);
   throw new HandshakeError(
-    `Cannot connect: the peer responded with a frame of kind ${kind}`,
+    `the peer responded with a frame of kind ${kind}`,
   );
 }
 
@@ -217,7 +217,7 @@ function readOwnAddress(frame: Frame, channel: ByteChannel): string {
   checkPeerAddress(address);
   const distrust = channel.checkPeer?.(address) ?? null;
   if (distrust === null) return address;
-  throw new HandshakeError(`Cannot connect: ${distrust}`);
+  throw new HandshakeError(distrust);
 }
 
 function readAccept(frame: Frame, versions: ProtocolRange): Accept {
@@ -225,7 +225,7 @@ function readAccept(frame: Frame, versions: ProtocolRange): Accept {
   const { version } = accept;
   if (version >= versions.min && version <= versions.max) return accept;
   throw new HandshakeError(
-    `Cannot connect: wrongVersion: the peer chose version ${version}, expected ${versions.min} to ${versions.max}`,
+    `wrongVersion: the peer chose version ${version}, expected ${versions.min} to ${versions.max}`,
   );
 }
 

@@ -101,5 +101,5 @@ function describeLookup(error: unknown): string {
 function describeFailure(error: unknown): string {
   return error instanceof DialError && error.refused
     ? "connection refused"
-    : messageOf(error).replace(/^Cannot connect: /, "");
+    : messageOf(error);
 }

@@ -87,7 +87,7 @@ export async function exchangeKeys(
   const { kind, body } = await readResponse();
   if (kind !== FRAME_KIND.acceptorProof || !await handshake.read(body)) {
     throw new WrongSecretError(
-      "Cannot connect: wrongSecret: the accepting host did not prove that it knows the shared secret",
+      "wrongSecret: the accepting host did not prove that it knows the shared secret",
     );
   }
   const [send, receive] = handshake.split();

@@ -7,7 +7,7 @@ import { addOnAbort, removeOnAbort } from "../../src/util/aborts.ts";
 import { isInstance } from "../../src/util/realm.ts";
 import type { TimerClock } from "../../src/util/clock.ts";
 import { Ticker } from "../../src/util/timers.ts";
-import type { ByteChannel } from "./channel.ts";
+import { type ByteChannel, DialError } from "./channel.ts";
 import type { Frame, FrameReader } from "./frame_reader.ts";
 import type { LinkConfig } from "./options.ts";
 
@@ -61,7 +61,8 @@ export async function withDeadline<T>(
   const controller = new AbortController();
   const abort = () => controller.abort(outer.reason);
   const timer = clock.setTimer(() => {
-    controller.abort(new Error(`Cannot connect: timed out after ${ms} ms`));
+    const reason = `timed out after ${ms} ms`;
+    controller.abort(new DialError(reason, { refused: false }));
   }, ms);
   addOnAbort(outer, abort);
   if (outer.aborted) abort();

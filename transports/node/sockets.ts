@@ -63,17 +63,17 @@ function dialError(
   { code = "", message }: Error & { code?: string },
 ): DialError | HandshakeError {
   if (code === "ERR_SSL_WRONG_VERSION_NUMBER") {
-    return new HandshakeError("Cannot connect: the peer does not use TLS");
+    return new HandshakeError("the peer does not use TLS");
   }
   if (code.startsWith("ERR_SSL_")) {
     // Show only the code: the message is cluttered with OpenSSL source paths.
     return new HandshakeError(
-      `Cannot connect: the TLS handshake failed: ${code}`,
+      `the TLS handshake failed: ${code}`,
     );
   }
   const what = message || code || "the peer closed the connection";
   const refused = code === "ECONNREFUSED";
-  return new DialError(`Cannot connect: ${what}`, { refused });
+  return new DialError(what, { refused });
 }
 
 /**

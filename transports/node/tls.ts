@@ -189,7 +189,7 @@ export async function dialTls(
     const who = formatAddress(at);
     const distrust = tls.outbound.admit(socket, credentials.ca, who);
     if (distrust !== null) {
-      throw new HandshakeError(`Cannot connect: ${distrust}`);
+      throw new HandshakeError(distrust);
     }
     // Read the certificate now: by the time the peer's name is known, the
     // socket may be closed and no longer provide it.
@@ -198,7 +198,7 @@ export async function dialTls(
     if (at.isUnnamed) return Object.assign(open(socket), { checkPeer });
     const misnamed = checkPeer(formatAddress(at));
     if (misnamed === null) return open(socket);
-    throw new HandshakeError(`Cannot connect: ${misnamed}`);
+    throw new HandshakeError(misnamed);
   };
   const event = "secureConnect";
   return await connected(connect(options), { event, signal, open: secured });

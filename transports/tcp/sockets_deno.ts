@@ -47,7 +47,7 @@ async function dial(
     connection.close();
   } catch (error) {
     const refused = error instanceof Deno.errors.ConnectionRefused;
-    throw new DialError(`Cannot connect: ${messageOf(error)}`, { refused });
+    throw new DialError(messageOf(error), { refused });
   }
   throw signal.reason;
 }

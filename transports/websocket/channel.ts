@@ -287,9 +287,9 @@ function toDialError(event: object): Error {
   const reason = withoutToken(String(message || "the WebSocket failed"));
   if (/ 403\b/.test(reason)) {
     return new HandshakeError(
-      `Cannot connect: the peer has another secret, or a proxy denies access: ${reason}`,
+      `the peer has another secret, or a proxy denies access: ${reason}`,
     );
   }
   const refused = isObject(error) && error.code === "ECONNREFUSED";
-  return new DialError(`Cannot connect: ${reason}`, { refused });
+  return new DialError(reason, { refused });
 }

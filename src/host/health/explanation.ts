@@ -378,17 +378,13 @@ function describeConnections(
     const state = connections.states.get(address);
     if (state?.type === "handshakeRefused") {
       return [
-        `the connection to member ${id} at "${address}" is refused (${
-          describeFailure(state)
-        }): both hosts need the same deployment and secret, valid certificates and compatible versions`,
+        `the connection to member ${id} at "${address}" is refused (${state.reason}): both hosts need the same deployment and secret, valid certificates and compatible versions`,
       ];
     }
     if (state?.type === "unreachable") {
       const name = follows ? `the leader, member ${id}` : `member ${id}`;
       return [
-        `member ${self} cannot connect to ${name} at "${address}": ${
-          describeFailure(state)
-        }`,
+        `member ${self} cannot connect to ${name} at "${address}": ${state.reason}`,
       ];
     }
     // A stalled link already explains the silence.
@@ -408,10 +404,6 @@ function describeConnections(
       `member ${id} does not respond, although its host at "${address}" is connected: check that group ${context.name} runs there, that the configuration of member ${id} contains member ${self}, that member ${id} can connect to member ${self}, and that no other process runs as member ${self}`,
     ];
   });
-}
-
-function describeFailure({ reason }: { readonly reason: string }): string {
-  return reason.replace("Cannot connect: ", "");
 }
 
 /** Describes each member that is receiving a snapshot. */

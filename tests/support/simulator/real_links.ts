@@ -272,7 +272,7 @@ class RealLinks implements HostNetwork {
       const listener = this.#listeners.get(to);
       if (listener?.port !== port) {
         return this.#travel(call, { from: to, to: from }, () => {
-          const error = new DialError("Cannot connect: connection refused", {
+          const error = new DialError("connection refused", {
             refused: true,
           });
           owner.process.enter(() => call.reject(error));

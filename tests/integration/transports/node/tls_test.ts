@@ -281,7 +281,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       const plain = await network.host({});
       const state = await network.dial(plain, { tls: HOSTS.host });
       assertIncludes(state, [
-        "handshakeRefused: Cannot connect: ",
+        "handshakeRefused: ",
         "does not use TLS",
       ]);
       await plain.transport.close();

@@ -37,10 +37,9 @@ describe("explain()", () => {
     withWorld(3, async (world) => {
       const member = await world.member(1);
       const why = 'wrongDeployment: host-1:1 belongs to "a", host-2:1 to "b"';
-      const reason = `Cannot connect: ${why}`;
       world.network.peerState(addressOf(1), addressOf(2), {
         type: "handshakeRefused",
-        reason,
+        reason: why,
       });
       assertEquals(member.explain().serving, false);
       assertEachMentions(member.explain().reasons, [

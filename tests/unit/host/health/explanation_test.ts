@@ -24,7 +24,7 @@ describe("explain() on a follower", () => {
         to,
         "timed out",
       ]);
-      const reason = "Cannot connect: wrongSecret";
+      const reason = "wrongSecret";
       world.network.peerState(from, to, { type: "handshakeRefused", reason });
       assertMentions(
         follower.explain().reasons[0],
@@ -71,7 +71,7 @@ describe("explain() without a leader", () => {
       for (const id of [2, 3]) {
         world.network.peerState(addressOf(1), addressOf(id), {
           type: "unreachable",
-          reason: `Cannot connect: ${reason}`,
+          reason,
           refused: false,
         });
       }
