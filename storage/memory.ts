@@ -26,7 +26,7 @@ import {
   withoutWaiting,
 } from "./common/group_contents.ts";
 import { writerEnded } from "./common/errors.ts";
-import { messageOf, RaftError } from "../src/contracts/errors.ts";
+import { actionError, messageOf, RaftError } from "../src/contracts/errors.ts";
 import { copyBytes, joinBytes } from "../src/util/bytes.ts";
 import { checkRange, newestEntries } from "./common/log_bounds.ts";
 import type {
@@ -272,9 +272,10 @@ export class MemoryStorage implements Storage {
     const { deployment } = identity;
     const groups = disk.durable.describe(this.#options.tuning.tailBytes);
     if (groups.length > 0 && disk.deployment !== deployment) {
-      throw new RaftError(
+      throw actionError(
         "identityMismatch",
-        `Cannot open the storage: it belongs to deployment "${disk.deployment}", expected "${deployment}"`,
+        "Cannot open the storage",
+        `it belongs to deployment "${disk.deployment}", expected "${deployment}"`,
       );
     }
     disk.deployment = deployment;

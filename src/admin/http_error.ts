@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
+import { isRaftError, messageOf, withAction } from "../contracts/errors.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import type { ErrorBody } from "./schemas.ts";
 
@@ -109,8 +109,7 @@ export async function requireQuorum(
     // `groupMoving` also confirms the quorum, because a fenced group rejects a
     // read only after its quorum has responded.
     if (cause.code === "groupMoving") return;
-    const message = cause.message.replace("read", action);
-    throw new RaftError(cause.code, message, { outcome: "notAppended", cause });
+    throw withAction(cause, `Cannot ${action}`, { outcome: "notAppended" });
   });
 }
 
@@ -145,5 +144,6 @@ export function describeFailure(error: unknown, method: string): HttpFailure {
   const headers: Record<string, string> = {};
   const isTemporary = status === 503 && text.code !== "noState";
   if (isTemporary) headers["retry-after"] = RETRY_AFTER_SECONDS;
-  return { status, headers, body: { error: { ...text, outcome } } };
+  const moved = known?.movedTo && { movedTo: known.movedTo };
+  return { status, headers, body: { error: { ...text, outcome, ...moved } } };
 }

@@ -12,7 +12,7 @@
 import { crc32 } from "./checksum.ts";
 import { decodeCbor, encodeCborBorrowed } from "./cbor.ts";
 import { joinBytes, viewOf } from "../util/bytes.ts";
-import { RaftError } from "../contracts/errors.ts";
+import { actionError, RaftError } from "../contracts/errors.ts";
 
 /** Size of the largest chunk that {@linkcode frameChunks} yields. */
 export const SNAPSHOT_CHUNK_BYTES: number = 256 * 1024;
@@ -123,10 +123,8 @@ export class SnapshotFrameReader {
    */
   async end(): Promise<void> {
     if (this.#unread.length > 0 || await this.#pull()) {
-      throw new RaftError(
-        "corrupt",
-        "Cannot read a snapshot: there are bytes after its last frame",
-      );
+      const reason = "there are bytes after its last frame";
+      throw actionError("corrupt", "Cannot read a snapshot", reason);
     }
   }
 
@@ -197,6 +195,6 @@ function corruptFrame(
   what: string,
   cause?: unknown,
 ): RaftError {
-  const message = `Cannot read snapshot frame ${ordinal}: ${what}`;
-  return new RaftError("corrupt", message, { cause });
+  const reason = `frame ${ordinal}: ${what}`;
+  return actionError("corrupt", "Cannot read a snapshot", reason, { cause });
 }

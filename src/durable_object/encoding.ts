@@ -6,15 +6,19 @@
  */
 import { decodeOwnCbor, encodeCbor } from "../codec/cbor.ts";
 import { checkSize, MAX_VALUE_BYTES } from "../codec/value_size.ts";
-import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
+import {
+  type ErrorData,
+  fromErrorData,
+  isRaftError,
+  messageOf,
+  toErrorData,
+} from "../contracts/errors.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { type Call, runCall } from "../rpc/calls.ts";
 import type { Answer } from "../rpc/failover.ts";
 import { isInstance } from "../util/realm.ts";
 
-type SentError =
-  | Pick<RaftError, "code" | "message" | "outcome" | "leader" | "issues">
-  | { readonly name: string; readonly message: string };
+type SentError = ErrorData | Pick<Error, "message" | "name">;
 
 /** Runs a call, and returns the encoded {@linkcode Answer}. */
 export async function serveCall(
@@ -36,13 +40,7 @@ export async function serveCall(
 export function encodeFailure(thrown: unknown): Uint8Array {
   const message = messageOf(thrown);
   const error: SentError = isRaftError(thrown)
-    ? {
-      message,
-      code: thrown.code,
-      outcome: thrown.outcome,
-      leader: thrown.leader,
-      issues: thrown.issues,
-    }
+    ? toErrorData(thrown)
     : { message, name: isInstance(thrown, Error) ? thrown.name : "Error" };
   return encodeCbor({ error });
 }
@@ -53,7 +51,7 @@ export function decodeAnswer<T>(encoded: Uint8Array): Answer<T> {
 }
 
 function toError(sent: SentError): Error {
-  if ("code" in sent) return new RaftError(sent.code, sent.message, sent);
+  if ("code" in sent) return fromErrorData(sent);
   const known = [TypeError, RangeError].find(({ name }) => name === sent.name);
   return new (known ?? Error)(sent.message);
 }

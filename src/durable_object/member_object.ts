@@ -9,7 +9,12 @@ import { KvStorage } from "../../storage/kv/kv_storage.ts";
 import { WebSocketTransport } from "../../transports/websocket/mod.ts";
 import { withoutToken } from "../../transports/websocket/token.ts";
 import { decodeOwnCbor } from "../codec/cbor.ts";
-import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
+import {
+  copyError,
+  isRaftError,
+  messageOf,
+  RaftError,
+} from "../contracts/errors.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { GUARDED_BOOTSTRAP } from "../host/initial_members.ts";
 import { startCustomMember } from "../member/start_member.ts";
@@ -272,9 +277,7 @@ export class MemberObject<Group> extends DurableObject
 /** An object keeps its old deployment's data, so a restored group needs new ones. */
 function addAdvice(error: unknown): never {
   if (!isRaftError(error, "identityMismatch")) throw error;
-  throw new RaftError(
-    error.code,
-    `${error.message}. Correct the options, or list a new name in \`members\` instead of this object`,
-    { cause: error },
-  );
+  const message =
+    `${error.message}. Correct the options, or list a new name in \`members\` instead of this object`;
+  throw copyError(error, { message, cause: error });
 }

@@ -7,6 +7,7 @@ import { createParser } from "eventsource-parser";
 import { decodeResponse } from "../codec/client_cbor.ts";
 import { fromOwnJson } from "../codec/json.ts";
 import {
+  fromErrorData,
   messageOf,
   RaftError,
   type RaftErrorCode,
@@ -289,11 +290,10 @@ export function toFailure(
   isFromMember = false,
 ): Failure<RaftError> {
   const code = error?.code as RaftErrorCode;
-  const { issues, message, movedTo, outcome } = error ?? {};
-  const sent = new RaftError(code, `${message}`, { issues, movedTo, outcome });
+  const sent = fromErrorData({ ...error, code, message: `${error?.message}` });
   // If a later release refuses a whole request with a new code, it sets this
   // outcome.
-  isFromMember ||= outcome === "notAppended";
+  isFromMember ||= sent.outcome === "notAppended";
   if (typeof sent.httpStatus === "number" || isFromMember && error) {
     return { error: sent };
   }

@@ -10,9 +10,10 @@
  * @module
  */
 import {
+  type ErrorData,
+  fromErrorData,
   isRaftError,
   RaftError,
-  type RaftErrorCode,
 } from "../contracts/errors.ts";
 import { unwrapReply } from "../contracts/named_calls.ts";
 import { joinSignals, unlessAborted } from "../util/aborts.ts";
@@ -318,11 +319,11 @@ class SharedStream {
 }
 
 function toError(result: Result): unknown {
-  const { code, issues, message = "", movedTo } = result.error ?? {};
   try {
     if (isReply(result)) unwrapReply(toReply(result));
   } catch (error) {
     return error;
   }
-  return new RaftError(code as RaftErrorCode, message, { issues, movedTo });
+  const sent = { message: "", ...result.error, outcome: undefined };
+  return fromErrorData(sent as ErrorData);
 }

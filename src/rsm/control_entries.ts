@@ -11,7 +11,11 @@ import { newerFormat } from "../codec/minor_release.ts";
 import { parseWith } from "../codec/parse.ts";
 import { copyBytes, startsWith } from "../util/bytes.ts";
 import { BYTE_ARRAY } from "../codec/bytes_schema.ts";
-import { type ProposalOutcome, RaftError } from "../contracts/errors.ts";
+import {
+  actionError,
+  type ProposalOutcome,
+  type RaftError,
+} from "../contracts/errors.ts";
 import type { LogIndex, MemberId } from "../core/types.ts";
 import {
   limitsFromArray,
@@ -105,7 +109,7 @@ export function fenceError(
   const [code, reason] = fence === "move"
     ? ["groupMoving", "the group is moving to another cluster"] as const
     : ["stopped", "the group is being deleted or replaced"] as const;
-  return new RaftError(code, `Cannot ${action}: ${reason}`, { outcome });
+  return actionError(code, `Cannot ${action}`, reason, { outcome });
 }
 
 /**

@@ -3,7 +3,11 @@
  *
  * @module
  */
-import { RaftError, type RaftErrorOptions } from "../contracts/errors.ts";
+import {
+  actionError,
+  type RaftError,
+  type RaftErrorOptions,
+} from "../contracts/errors.ts";
 import type { MachineVersions } from "../contracts/state_machine.ts";
 import { describeFound } from "../util/describe_value.ts";
 
@@ -37,9 +41,10 @@ export function outdatedError(
   options?: RaftErrorOptions,
 ): RaftError | undefined {
   if (!isOutdated(versions)) return undefined;
-  return new RaftError(
+  return actionError(
     "outdated",
-    `Cannot ${action}: the member runs version ${versions?.own} of the machine, but the state has version ${versions?.stored}. Upgrade the member`,
+    `Cannot ${action}`,
+    `the member runs version ${versions?.own} of the machine, but the state has version ${versions?.stored}. Upgrade the member`,
     options,
   );
 }
@@ -51,9 +56,10 @@ export function incompatibleError(
 ): RaftError | undefined {
   if (isOutdated(versions)) return outdatedError(action, versions);
   if (versions?.problem === undefined) return undefined;
-  return new RaftError(
+  return actionError(
     "machineFailed",
-    `Cannot ${action}: the member's release cannot use the state. Roll it back or correct it (${versions.problem})`,
+    `Cannot ${action}`,
+    `the member's release cannot use the state. Roll it back or correct it (${versions.problem})`,
   );
 }
 

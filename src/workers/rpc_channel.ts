@@ -7,10 +7,12 @@
  */
 import { addOnAbort, removeOnAbort, unlessAborted } from "../util/aborts.ts";
 import {
+  type ErrorData,
+  fromErrorData,
   isRaftError,
   messageOf,
-  RaftError,
-  type RaftErrorOptions,
+  type RaftError,
+  toErrorData,
 } from "../contracts/errors.ts";
 import { deepCopy } from "../codec/deep_copy.ts";
 import { copyBytes } from "../util/bytes.ts";
@@ -43,10 +45,8 @@ export interface CallOptions {
 
 /** An error in a form that survives structured clone. */
 type ClonedError =
-  | RaftErrorOptions & {
+  | ErrorData & {
     readonly type: "raft";
-    readonly code: RaftError["code"];
-    readonly message: string;
     readonly causedBy: ClonedError | undefined;
   }
   | {
@@ -339,11 +339,8 @@ function pack(error: unknown): ClonedError {
     const cause = error instanceof DOMException ? new Error(message) : error;
     return { type: "other", message, cause };
   }
-  const { cause, code, message } = error;
-  const { outcome, leader, file, offset, index, issues } = error;
-  const causedBy = cause === undefined ? undefined : pack(cause);
-  const options = { outcome, leader, file, offset, index, issues };
-  return { type: "raft", code, message, ...options, causedBy };
+  const causedBy = error.cause === undefined ? undefined : pack(error.cause);
+  return { type: "raft", ...toErrorData(error), causedBy };
 }
 
 function unpack(sent: ClonedError): unknown {
@@ -351,7 +348,5 @@ function unpack(sent: ClonedError): unknown {
     if (isInstance(sent.cause, Error)) sent.cause.message = sent.message;
     return sent.cause;
   }
-  const { causedBy, code, message, ...options } = sent;
-  const cause = causedBy === undefined ? undefined : unpack(causedBy);
-  return new RaftError(code, message, { ...options, cause });
+  return fromErrorData(sent, sent.causedBy && unpack(sent.causedBy));
 }

@@ -6,7 +6,7 @@
  */
 import { existsSync, readdirSync, statSync, writeFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
-import { RaftError } from "../../src/contracts/errors.ts";
+import { actionError, RaftError } from "../../src/contracts/errors.ts";
 import type { Problem } from "../../src/contracts/problems.ts";
 import {
   type DatabaseKind,
@@ -125,9 +125,10 @@ export function requireKind(file: string, kind: DatabaseKind): void {
 }
 
 function wrongKind(file: string, why: string): RaftError {
-  return new RaftError(
+  return actionError(
     "identityMismatch",
-    `Cannot open "${file}": ${why}. Use that storage or another folder. If it was restored by mistake, move it aside and restore again with this member's --storage`,
+    `Cannot open "${file}"`,
+    `${why}. Use that storage or another folder. If it was restored by mistake, move it aside and restore again with this member's --storage`,
     { file },
   );
 }

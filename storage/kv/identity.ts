@@ -5,7 +5,7 @@
  */
 import { randomId } from "../common/options.ts";
 import { crc32 } from "../../src/codec/checksum.ts";
-import { RaftError } from "../../src/contracts/errors.ts";
+import { actionError, RaftError } from "../../src/contracts/errors.ts";
 import {
   fromHex,
   getSafeU64,
@@ -128,9 +128,10 @@ async function requireUnused(
 ): Promise<void> {
   const range = { start: STATE_RANGE.start, end: LAST_KEY, limit: 1 };
   for await (const _ of kv.list(range)) {
-    throw new RaftError(
+    throw actionError(
       "identityMismatch",
-      `Cannot open "${kv.name}": it belongs to deployment "${owner}", expected "${deployment}"`,
+      `Cannot open "${kv.name}"`,
+      `it belongs to deployment "${owner}", expected "${deployment}"`,
       { file: kv.name },
     );
   }

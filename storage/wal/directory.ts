@@ -4,7 +4,11 @@
  * @module
  */
 import { basename, dirname, join } from "node:path";
-import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
+import {
+  actionError,
+  isRaftError,
+  RaftError,
+} from "../../src/contracts/errors.ts";
 import { readIfExists, removeDurably } from "./durable_file.ts";
 import { readShutdownMarker, shutdownMarkerPath } from "./shutdown_marker.ts";
 import { corruption, errorCode } from "../common/errors.ts";
@@ -163,9 +167,10 @@ function requireNotNested(fileSystem: WalFileSystem, directory: string): void {
   const isNested = namesIn(fileSystem, parent).includes("identity") &&
     listSegments(fileSystem, parent).length > 0;
   if (!isNested) return;
-  throw new RaftError(
+  throw actionError(
     "identityMismatch",
-    `Cannot create a log in "${directory}": "${parent}" is already a data directory. Use that one, move its data, or choose a path outside it`,
+    `Cannot create a log in "${directory}"`,
+    `"${parent}" is already a data directory. Use that one, move its data, or choose a path outside it`,
     { file: directory },
   );
 }
@@ -178,9 +183,10 @@ function requireNoDatabase(fileSystem: WalFileSystem, directory: string): void {
   if (holdsLog(fileSystem, directory)) return;
   const [database] = listDatabases(fileSystem, directory);
   if (database === undefined) return;
-  throw new RaftError(
+  throw actionError(
     "identityMismatch",
-    `Cannot create a log in "${directory}": "${database.path}" is a ${database.kind} storage. Use that storage or another directory. If it was restored by mistake, move it aside and restore again without --storage`,
+    `Cannot create a log in "${directory}"`,
+    `"${database.path}" is a ${database.kind} storage. Use that storage or another directory. If it was restored by mistake, move it aside and restore again without --storage`,
     { file: directory },
   );
 }

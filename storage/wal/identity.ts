@@ -6,7 +6,7 @@
  * @module
  */
 import { join } from "node:path";
-import { RaftError } from "../../src/contracts/errors.ts";
+import { actionError } from "../../src/contracts/errors.ts";
 import { corruption, unsupported } from "../common/errors.ts";
 import { readIfExists, writeDurably } from "./durable_file.ts";
 import {
@@ -85,9 +85,10 @@ export function requireDeployment(
   file: string,
 ): void {
   if (identity.deployment === deployment) return;
-  throw new RaftError(
+  throw actionError(
     "identityMismatch",
-    `Cannot open "${file}": it belongs to deployment "${identity.deployment}", expected "${deployment}"`,
+    `Cannot open "${file}"`,
+    `it belongs to deployment "${identity.deployment}", expected "${deployment}"`,
     { file },
   );
 }

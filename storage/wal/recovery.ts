@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { RaftError } from "../../src/contracts/errors.ts";
+import { actionError } from "../../src/contracts/errors.ts";
 import type { StorageRepair } from "../../src/contracts/storage.ts";
 import { corruption, type FileOffset } from "../common/errors.ts";
 import { removeIfExists } from "./durable_file.ts";
@@ -303,9 +303,10 @@ function requireOwn(
   const at: FileOffset = { file: path, offset: 0 };
   requireDeployment(reading.identity, identity.deployment, path);
   if (reading.identity.storageId !== identity.storageId) {
-    throw new RaftError(
+    throw actionError(
       "identityMismatch",
-      `Cannot open "${path}": it belongs to log ${reading.identity.storageId}, expected ${identity.storageId}`,
+      `Cannot open "${path}"`,
+      `it belongs to log ${reading.identity.storageId}, expected ${identity.storageId}`,
       at,
     );
   }

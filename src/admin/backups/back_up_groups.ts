@@ -3,7 +3,12 @@
  *
  * @module
  */
-import { isRaftError, RaftError } from "../../contracts/errors.ts";
+import {
+  isRaftError,
+  RaftError,
+  toClause,
+  withAction,
+} from "../../contracts/errors.ts";
 import type { BackupOptions } from "../../host/options.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
 import {
@@ -133,7 +138,7 @@ async function capture(
   } catch (cause) {
     if (!isRaftError(cause)) throw cause;
     const action = `Cannot back up group ${JSON.stringify(name ?? group)}`;
-    throw new RaftError(cause.code, `${action}: ${cause.message}`, { cause });
+    throw withAction(cause, action, { reason: toClause(cause) });
   }
 }
 

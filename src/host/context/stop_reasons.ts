@@ -4,10 +4,11 @@
  * @module
  */
 import {
+  actionError,
   isRaftError,
   messageOf,
   type ProposalOutcome,
-  RaftError,
+  type RaftError,
 } from "../../contracts/errors.ts";
 import type { StopReason } from "../../contracts/status.ts";
 import type { Removal } from "../../core/state/removal.ts";
@@ -30,16 +31,18 @@ export function stopError(
 ): RaftError {
   const who = `member ${id} of group ${group}`;
   if (reason === null) {
-    return new RaftError(
+    return actionError(
       "stopped",
-      `Cannot serve the call: ${who} is stopping`,
+      "Cannot serve the call",
+      `${who} is stopping`,
       { outcome },
     );
   }
   const { cause, code, index, message } = reason;
-  return new RaftError(
+  return actionError(
     code,
-    `Cannot serve the call: ${who} has stopped: ${message}`,
+    "Cannot serve the call",
+    `${who} has stopped: ${message}`,
     { outcome, cause, index },
   );
 }

@@ -15,7 +15,11 @@
  *
  * @module
  */
-import { type ProposalOutcome, RaftError } from "../../contracts/errors.ts";
+import {
+  actionError,
+  type ProposalOutcome,
+  RaftError,
+} from "../../contracts/errors.ts";
 import type { EntryId, LogIndex, MemberId } from "../../core/types.ts";
 import type { ChecksumEntry, ControlEntry } from "../../rsm/control_entries.ts";
 import { noop } from "../../util/tasks.ts";
@@ -158,7 +162,7 @@ export class StateChecks {
     if (this.#status !== "rechecking") return;
     const reason = describeRecheck(this.#context.core.id, this.#isComparable);
     const code = this.#isComparable ? "rechecking" : "diverged";
-    throw new RaftError(code, `Cannot serve the call: ${reason}`, { outcome });
+    throw actionError(code, "Cannot serve the call", reason, { outcome });
   }
 
   /** Called after entries were applied, and when the leader has changed. */

@@ -24,6 +24,8 @@ import {
   type ProposalOutcome,
   RaftError,
   type RaftErrorCode,
+  reasonOf,
+  withAction,
 } from "../../contracts/errors.ts";
 import { SELF_LISTED } from "../initial_members.ts";
 import type { ProposeOptions } from "../options.ts";
@@ -342,14 +344,11 @@ const REFUSALS: Readonly<
  * could not learn the newest configuration.
  */
 export function unconfirmedError(cause: RaftError): RaftError {
-  const why = cause.code === "noLeader"
-    ? cause.message.replace("Cannot read: ", "")
+  const reason = cause.code === "noLeader"
+    ? reasonOf(cause)
     : "the leader did not confirm the newest configuration";
-  return new RaftError(cause.code, `Cannot change the membership: ${why}`, {
-    outcome: "notAppended",
-    leader: cause.leader,
-    cause,
-  });
+  const outcome = "notAppended";
+  return withAction(cause, "Cannot change the membership", { outcome, reason });
 }
 
 /** Returns the error for a change that did not take effect. */

@@ -6,7 +6,7 @@
  *
  * @module
  */
-import { RaftError } from "../../contracts/errors.ts";
+import { actionError, type RaftError } from "../../contracts/errors.ts";
 import type { ReadState } from "../../core/ready.ts";
 import type { LogIndex, MemberId, Term } from "../../core/types.ts";
 import { runDetached } from "../../util/async_context.ts";
@@ -394,9 +394,10 @@ export class Reads<Q, A> {
     const { maxPendingReads } = this.#context.settings.core;
     if (count < maxPendingReads && this.#share.admits(0)) return null;
     const scope = count < maxPendingReads ? " for all groups of this host" : "";
-    return new RaftError(
+    return actionError(
       "overloaded",
-      `Cannot read: ${
+      "Cannot read",
+      `${
         countOf(count, "read is", "reads are")
       } already waiting, and the limit is ${maxPendingReads}${scope} (maxPendingReads)`,
     );
@@ -412,9 +413,9 @@ export class Reads<Q, A> {
       // Wake up, or a quiesced follower would keep redirecting to a dead
       // leader.
       core.wake();
-      const message =
-        `Cannot read: member ${leader} is the leader, and forward is false`;
-      this.#calls.reject(read, new RaftError("notLeader", message, { leader }));
+      const reason = `member ${leader} is the leader, and forward is false`;
+      const error = actionError("notLeader", "Cannot read", reason, { leader });
+      this.#calls.reject(read, error);
     }
   }
 
@@ -545,27 +546,30 @@ export class Reads<Q, A> {
     const { core, engine, group, machineWatch, runner } = this.#context;
     const leader = core.liveLeader;
     if (this.#parked?.has(read) === true) {
-      return new RaftError(
+      return actionError(
         "timeout",
-        `Cannot read: minIndex is ${read.query?.minIndex}, but this member had only applied up to index ${runner.appliedIndex} by the deadline`,
+        "Cannot read",
+        `minIndex is ${read.query?.minIndex}, but this member had only applied up to index ${runner.appliedIndex} by the deadline`,
         { leader },
       );
     }
     // A busy machine answers no read, with or without a leader.
     const wait = machineWatch.describe();
     if (leader !== null || wait !== null) {
-      return new RaftError(
+      return actionError(
         "timeout",
-        `Cannot read: the deadline passed before this member could answer${
+        "Cannot read",
+        `the deadline passed before this member could answer${
           wait === null ? "" : ` (${wait})`
         }`,
         { leader },
       );
     }
     const lost = engine.connections.describeLost(group);
-    return new RaftError(
+    return actionError(
       "noLeader",
-      `Cannot read: no leader was elected before the deadline${lost}`,
+      "Cannot read",
+      `no leader was elected before the deadline${lost}`,
       { leader },
     );
   }

@@ -15,7 +15,7 @@ import {
   type MemberId,
 } from "../../core/types.ts";
 import { deriveClusterId } from "../../codec/hash.ts";
-import { isRaftError, RaftError } from "../../contracts/errors.ts";
+import { copyError, isRaftError, RaftError } from "../../contracts/errors.ts";
 import { isSame } from "../../util/is_same.ts";
 import type { ExtendedMachine } from "../../contracts/state_machine.ts";
 import type { GroupStatus } from "../../contracts/status.ts";
@@ -243,11 +243,9 @@ export function explainAddress(
   },
 ): unknown {
   if (given === address || !isRaftError(error, "listenFailed")) return error;
-  return new RaftError(
-    "listenFailed",
-    `${error.message}. This is the host's address in its stored groups. If the host is at "${given}" now, start it with the option \`recovery.moved\`. If its directory is a copy of another host's, move it aside and start with an empty one`,
-    { cause: error },
-  );
+  const message =
+    `${error.message}. This is the host's address in its stored groups. If the host is at "${given}" now, start it with the option \`recovery.moved\`. If its directory is a copy of another host's, move it aside and start with an empty one`;
+  return copyError(error, { message, cause: error });
 }
 
 /**

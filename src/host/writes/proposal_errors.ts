@@ -7,9 +7,12 @@
 import type { DropReason } from "../../core/message.ts";
 import type { EntryId, MemberId } from "../../core/types.ts";
 import {
+  actionError,
+  copyError,
   RaftError,
   type RaftErrorCode,
   type RaftErrorOptions,
+  withAction,
 } from "../../contracts/errors.ts";
 import type { MemberContext } from "../context/context.ts";
 import type { Proposal } from "./proposal.ts";
@@ -46,19 +49,16 @@ export function withOutcome(
   outcome: "notAppended" | "unknown",
 ): RaftError {
   if (error.outcome === outcome) return error;
-  const { code, issues, leader, message, movedTo } = error;
-  return new RaftError(
-    code,
-    outcome === "unknown"
-      ? `Cannot determine the outcome of the proposal: an earlier attempt may have succeeded, and the last one failed: ${message}`
-      : message,
-    { outcome, issues, leader, movedTo, cause: error },
-  );
+  if (outcome !== "unknown") return copyError(error, { outcome, cause: error });
+  const reason =
+    `an earlier attempt may have succeeded, and the last one failed: ${error.message}`;
+  const action = "Cannot determine the outcome of the proposal";
+  return withAction(error, action, { outcome, reason });
 }
 
 /** Returns the error for a command that will never be applied. */
 export function notAppended(code: RaftErrorCode, why: string): RaftError {
-  return new RaftError(code, `Cannot propose: ${why}`, {
+  return actionError(code, "Cannot propose", why, {
     outcome: "notAppended",
   });
 }
@@ -73,9 +73,10 @@ export function refusedByLeader(
 
 /** Returns the error for a call that must not be forwarded. */
 export function notLeader(leader: MemberId | null): RaftError {
-  return new RaftError(
+  return actionError(
     "notLeader",
-    `Cannot propose: member ${leader} is the leader, and forward is false`,
+    "Cannot propose",
+    `member ${leader} is the leader, and forward is false`,
     { outcome: "notAppended", leader },
   );
 }

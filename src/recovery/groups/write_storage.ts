@@ -15,7 +15,7 @@ import {
   TOMBSTONE_GROUP,
 } from "../../codec/host_records.ts";
 import { FIRST_RELEASE, MINOR_RELEASE } from "../../codec/minor_release.ts";
-import { isRaftError } from "../../contracts/errors.ts";
+import { isRaftError, reasonOf } from "../../contracts/errors.ts";
 import type { Storage } from "../../contracts/storage.ts";
 import { appendHostRecord, readHostRecords } from "./copy_group.ts";
 import type { Source } from "./source.ts";
@@ -105,10 +105,7 @@ export async function openTarget(
 ): Promise<RecoveryTarget> {
   const opened = await storage.open({ deployment }).catch((error) => {
     if (!isRaftError(error, "identityMismatch")) throw error;
-    // Keep the storage's reason, without its own "Cannot …" prefix.
-    const reason = error.message.replace(/^Cannot open (.+?): it /, "$1 ")
-      .replace(/^Cannot .+?": /, "");
-    throw overwriteError(reason);
+    throw overwriteError(reasonOf(error), error.file);
   });
   return { storage, opened };
 }
@@ -154,8 +151,9 @@ async function hasData(target: RecoveryTarget): Promise<boolean> {
     (await readHostRecords(target)).some((record) => "id" in record);
 }
 
-function overwriteError(reason: string): ToolError {
+function overwriteError(reason: string, file?: string): ToolError {
+  const place = file === undefined ? "" : ` in "${file}"`;
   return new ToolError(
-    `Cannot overwrite data: ${reason}. The existing data may include acknowledged writes. To keep it, start its member normally, without restoring or forcing a new cluster. To discard it, move it aside and try again with a deployment name that has never been used`,
+    `Cannot overwrite data${place}: ${reason}. The existing data may include acknowledged writes. To keep it, start its member normally, without restoring or forcing a new cluster. To discard it, move it aside and try again with a deployment name that has never been used`,
   );
 }

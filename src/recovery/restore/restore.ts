@@ -11,9 +11,10 @@ import { holdsLog, KEPT_PREFIX } from "../../../storage/wal/directory.ts";
 import { WalStorage } from "../../../storage/wal/mod.ts";
 import { CATALOG_GROUP, ISSUED_ABOVE } from "../../catalog/list/entries.ts";
 import { readGroupNumbers } from "../../catalog/restore/group_backup.ts";
-import type {
-  BackupManifest,
-  BackupReader,
+import {
+  type BackupManifest,
+  type BackupReader,
+  READ_BACKUP,
 } from "../../codec/backup_format.ts";
 import { findLostHistory } from "../../codec/backup_name.ts";
 import {
@@ -31,7 +32,12 @@ import {
   wholeNumber,
 } from "../../codec/options.ts";
 import { SnapshotFrameReader } from "../../codec/snapshot_frames.ts";
-import { isRaftError, messageOf, RaftError } from "../../contracts/errors.ts";
+import {
+  actionOf,
+  isRaftError,
+  messageOf,
+  withAction,
+} from "../../contracts/errors.ts";
 import type { Storage } from "../../contracts/storage.ts";
 import type {
   ConfState,
@@ -180,10 +186,8 @@ async function verifyBytes(
       progress?.(done);
     }
   }).catch((cause) => {
-    const action = "Cannot read the backup";
-    if (!isRaftError(cause) || !cause.message.startsWith(action)) throw cause;
-    const message = `${action} "${file}"${cause.message.slice(action.length)}`;
-    throw new RaftError(cause.code, message, { cause });
+    if (!isRaftError(cause) || actionOf(cause) !== READ_BACKUP) throw cause;
+    throw withAction(cause, `${READ_BACKUP} "${file}"`);
   });
   return { file, ...contents };
 }

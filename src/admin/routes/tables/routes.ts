@@ -8,7 +8,7 @@ import type { Context } from "hono";
 import * as z from "zod";
 import { fromJson, toExactJson } from "../../../codec/json.ts";
 import { IF_VALID } from "../../../codec/options.ts";
-import { isRaftError, RaftError } from "../../../contracts/errors.ts";
+import { copyError, isRaftError } from "../../../contracts/errors.ts";
 import {
   HandlerBugError,
   HandlerError,
@@ -311,5 +311,5 @@ function toOptionalJson(value: unknown): unknown {
 /** A query changes nothing, so its outcome is never unknown. */
 function refuseQuery(error: unknown): never {
   if (!isRaftError(error)) return refuseCall(error);
-  throw new RaftError(error.code, error.message, { outcome: "notAppended" });
+  throw copyError(error, { outcome: "notAppended" });
 }
