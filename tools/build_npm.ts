@@ -65,7 +65,7 @@ function readMetadata(): object {
   return {
     description: "Raft consensus for Deno, Bun and Node",
     keywords: ["raft", "consensus", "replication", "distributed-systems"],
-    engines: { node: ">=20" },
+    engines: { node: ">=20.20.2" },
     repository: server && path ? { type: "git", url } : undefined,
   };
 }
