@@ -29,8 +29,8 @@ export interface Clock {
   now(): number;
   /**
    * Returns the wall clock time in milliseconds. A user may set this clock at
-   * any time. The host only uses it to detect that the monotonic clock was
-   * suspended.
+   * any time. It dates what outlives a process, such as backups and receipts,
+   * and reveals that the monotonic clock was suspended.
    */
   wallNow(): number;
   /** Calls `callback` once, after at least `delayMs` milliseconds. */

@@ -75,7 +75,7 @@ const SECTIONS: readonly Section[] = [{
 }, {
   text: "Examples",
   folder: /^examples\//,
-  order: "README kv job_queue sqlite durable_objects two_servers_and_a_witness",
+  order: "README job_queue kv sqlite durable_objects two_servers_and_a_witness",
 }, {
   text: "Internals",
   folder: /^(?:docs\/internals|docs\/playground|bench|tests)\//,

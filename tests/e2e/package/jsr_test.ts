@@ -74,7 +74,7 @@ describe("The JSR package", () => {
     const flags = "--allow-dirty --no-check --no-provenance --token=test";
     await run(`deno publish ${flags}`, ".");
     save("deno.json", "{}");
-    await run(quote("README.md", /^(deno add jsr:.*)/m));
+    await run(quote("RELEASING.md", /^ *(deno add jsr:.*)/m));
     await run(quote(TUTORIAL, /^(deno add .*)/m));
   });
 

@@ -2,7 +2,9 @@
  * Bundles each portable entry point for the browser, and prints its size.
  *
  * A size is that of all exports with their dependencies, minified and gzipped,
- * in kB of 1,000 bytes. `bench/ATTEMPTS.md` says what the bundles consist of.
+ * in kB of 1,000 bytes. Most of the root bundle is the host and the core, in many
+ * small files, so only removing features would shrink it much. Leaving out zod,
+ * its compiled object parsers or cbor-x saves little.
  */
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import process from "node:process";

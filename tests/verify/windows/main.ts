@@ -1,5 +1,5 @@
 /**
- * `deno task verify windows [-- CHECK...]`: runs the README's two commands under
+ * `deno task verify windows [-- CHECK...]`: runs the tasks `kv` and `test` under
  * Wine, and checks the log on the Windows builds of Deno, Bun and Node.
  *
  * Wine is more lenient than Windows: it renames a directory that has open files.

@@ -134,7 +134,7 @@ describe("examples/etcd_copy.ts", () => {
       const key = (text: string) => new TextEncoder().encode(text);
       await from.client.call(leaseGrant, { ttl: 600, id: -(2n ** 62n) - 1n });
       const large = new Uint8Array(1_500_000).fill(7);
-      // Regression test: large requests used to lose data.
+      // A large request must arrive whole.
       for (let at = 0; at < 20; at++) {
         await from.client.call(put, { key: key(`large ${at}`), value: large });
       }
