@@ -17,6 +17,15 @@ import { SqlError, SQLITE, withErrcode, withPlace } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
 import type { DatabaseOptions, SqlValue } from "./types.ts";
 import { escapeResults, readsWholeText, unescapeText } from "./whole_text.ts";
+import {
+  AUTH,
+  findDenial,
+  isPlainAction,
+  isTuning,
+  recordEffect,
+  type Rules,
+  type SqlAction,
+} from "./authorizer.ts";
 
 export type RawResult = readonly [
   columns: readonly string[],
@@ -31,22 +40,6 @@ export type SqlOutcome = { readonly value: unknown } | {
 
 export type ConnectionOptions = Pick<DatabaseOptions, "extensions" | "setup">;
 
-/** How one transaction runs. */
-export interface Rules {
-  /** If false, foreign keys do not cascade, and are checked only at commit. */
-  readonly foreignKeys?: boolean | undefined;
-  /**
-   * True for a call forwarded by another member. Such calls must not use
-   * recursive queries.
-   */
-  readonly isForwarded?: boolean;
-  /**
-   * True inside `Scratch.isolate`, which undoes commits and the state of the
-   * connection.
-   */
-  readonly isIsolated?: boolean;
-}
-
 /** Node 24 methods that are missing from Deno 2.9's type declarations. */
 interface NewerMethods {
   enableDefensive?(isActive: boolean): void;
@@ -57,28 +50,6 @@ interface NewerMethods {
 type NewerStatement = StatementSync & { setReturnArrays(isOn: boolean): void };
 type Name = string | null;
 
-/** See https://sqlite.org/c3ref/set_authorizer.html. */
-const AUTH = {
-  OK: 0,
-  DENY: 1,
-  IGNORE: 2,
-  DELETE: 9,
-  DROP_INDEX: 10,
-  DROP_TABLE: 11,
-  INSERT: 18,
-  PRAGMA: 19,
-  READ: 20,
-  SELECT: 21,
-  TRANSACTION: 22,
-  UPDATE: 23,
-  ATTACH: 24,
-  DETACH: 25,
-  ALTER_TABLE: 26,
-  CREATE_VTABLE: 29,
-  FUNCTION: 31,
-  SAVEPOINT: 32,
-  RECURSIVE: 33,
-} as const;
 const MAX_PREPARED = 256;
 const WRITER_PRAGMAS = [
   "locking_mode = EXCLUSIVE",
@@ -87,33 +58,8 @@ const WRITER_PRAGMAS = [
   "wal_autocheckpoint = 0",
   `journal_size_limit = ${16 << 20}`,
 ];
-const WRITES: readonly number[] = [AUTH.INSERT, AUTH.UPDATE, AUTH.DELETE];
-const PLAIN_ACTIONS: ReadonlySet<number> = new Set([
-  AUTH.SELECT,
-  AUTH.READ,
-  AUTH.FUNCTION,
-  ...WRITES,
-]);
-/** Allowed PRAGMAs: those that leave no state on the connection. */
-const PRAGMAS =
-  /^(?:\w+_(?:list|x?info|check|count)|user_version|application_id|optimize|incremental_vacuum|defer_foreign_keys)$/i;
 /** Statements that may return rows and also write, so they must run to the end. */
 const MAY_WRITE = /^pragma\b|^(?!select\b)[^]*\breturning\b/i;
-const COUNTERS = /^(?:last_insert_rowid|(?:total_)?changes)$/i;
-const READABLE_PRAGMAS =
-  /^(?:page_size|encoding|auto_vacuum|foreign_keys|compile_options|(?:data|schema)_version)$/i;
-/** Settings that change what SQL does, which an isolated script may use. */
-const SCRIPT_PRAGMAS =
-  /^(?:legacy_alter_table|recursive_triggers|ignore_check_constraints|secure_delete|case_sensitive_like)$/i;
-/** Settings that never change the content, which an isolated script skips. */
-const TUNING_PRAGMAS =
-  /^(?:(?:journal|locking)_mode|(?:cache|mmap|page)_size|\w+_limit|wal_(?:auto)?checkpoint|auto_vacuum|automatic_index|busy_timeout|cache_spill|encoding|(?:checkpoint_)?fullfsync|synchronous|temp_store|threads|trusted_schema)$/i;
-/** Allowed PRAGMAs that describe a member instead of the database. */
-const LOCAL_PRAGMAS =
-  /^(?:(?:collation|database|function|module|pragma)_list|compile_options)$/i;
-/** Virtual tables that describe a member's connection or file. */
-const LOCAL_TABLES =
-  /^(?:dbstat|pragma_data_version|sqlite_(?:dbpage|memstat|stmt))$/i;
 
 export class Connection {
   /**
@@ -171,25 +117,17 @@ export class Connection {
       this.#cutsText = !readsWholeText(database);
       for (const path of extensions) database.loadExtension(path);
       setup?.(guardFunctions(database, (error) => this.#thrown ??= { error }));
-      database.setAuthorizer((action, first, second, schema, trigger) => {
-        if (!this.#isRunningUserSql) return AUTH.OK;
-        this.isPlain &&= PLAIN_ACTIONS.has(action);
-        this.#recordEffect(action, first ?? "", second);
-        const isSkipped = this.#rules.isIsolated && action === AUTH.PRAGMA &&
-          TUNING_PRAGMAS.test(first ?? "") &&
-          (second !== null || /^wal_checkpoint$/i.test(first ?? ""));
-        if (isSkipped) return AUTH.IGNORE;
-        const why = this.#denialReason(
-          action,
-          first ?? "",
-          second,
-          schema,
-          trigger,
-        );
-        if (why === undefined) return AUTH.OK;
-        this.#thrown ??= { error: new SqlError(SQLITE.auth, why) };
-        return AUTH.DENY;
-      });
+      database.setAuthorizer((code, first, second, schema, trigger) =>
+        this.#isRunningUserSql
+          ? this.#authorize({
+            code,
+            first: first ?? "",
+            second,
+            schema,
+            trigger,
+          })
+          : AUTH.OK
+      );
     } catch (error) {
       database.close();
       throw error;
@@ -429,15 +367,17 @@ export class Connection {
     return [statement, columns];
   }
 
-  #recordEffect(action: number, name: string, value: Name): void {
-    if (WRITES.includes(action)) this.#effects.written.add(name);
-    else if (action === AUTH.SELECT) this.#selectCount++;
-    else if (action === AUTH.DROP_TABLE) this.#effects.dropped = name;
-    else if (action === AUTH.ALTER_TABLE || action === AUTH.DROP_INDEX) {
-      this.#effects.altered = value ?? "";
-    } else if (action === AUTH.PRAGMA && value !== null) {
-      this.#effects.pragma = [name.toLowerCase(), value];
-    }
+  /** Records what a statement does, and returns the verdict for SQLite. */
+  #authorize(action: SqlAction): number {
+    this.isPlain &&= isPlainAction(action);
+    if (action.code === AUTH.SELECT) this.#selectCount++;
+    recordEffect(this.#effects, action);
+    if (this.#rules.isIsolated && isTuning(action)) return AUTH.IGNORE;
+    const state = { isReader: this.#isReader, hasWritten: this.#hasWritten };
+    const why = findDenial(action, this.#rules, state);
+    if (why === undefined) return AUTH.OK;
+    this.#thrown ??= { error: new SqlError(SQLITE.auth, why) };
+    return AUTH.DENY;
   }
 
   #prepare(sql: string): StatementSync {
@@ -446,50 +386,6 @@ export class Connection {
     statement.setReturnArrays(true);
     statement.setAllowBareNamedParameters(false);
     return statement;
-  }
-
-  #denialReason(
-    action: number,
-    first: string,
-    second: string | null,
-    schema: string | null,
-    trigger: string | null,
-  ): string | undefined {
-    if (this.#rules.isForwarded && action === AUTH.RECURSIVE) {
-      return "Cannot run a recursive query for another member";
-    }
-    const source = action === AUTH.CREATE_VTABLE ? second ?? "" : first;
-    if (!this.#isReader && isLocal(action, source)) {
-      return `Cannot use ${source} in a write or transaction, because it describes one member instead of the database. Read it with all() or get()`;
-    }
-    const { isIsolated } = this.#rules;
-    switch (action) {
-      case AUTH.TRANSACTION:
-      case AUTH.SAVEPOINT:
-        if (isIsolated && action === AUTH.SAVEPOINT) return undefined;
-        return "Cannot begin or end a transaction or savepoint in SQL. Use transaction() or batch(); a script is already one transaction";
-      case AUTH.ATTACH:
-      case AUTH.DETACH:
-        return "Cannot use another database file, because it would not be replicated. Use the option importFrom, or a backup";
-      case AUTH.INSERT:
-        if (schema !== "temp" || isIsolated) return undefined;
-        return "Cannot create a temporary object, because it would not be replicated. Use an ordinary one, or a WITH clause";
-      case AUTH.FUNCTION:
-        if (trigger !== null || !COUNTERS.test(second ?? "")) return undefined;
-        this.isPlain = false;
-        if (this.#hasWritten) return undefined;
-        return `Cannot call ${second}() before the same transaction has written, because it would describe another caller's write. Use the result of run(), or RETURNING`;
-      case AUTH.PRAGMA:
-        if (PRAGMAS.test(first) && !/^max_/i.test(first)) return undefined;
-        if (isIsolated && SCRIPT_PRAGMAS.test(first)) return undefined;
-        if (second === null && READABLE_PRAGMAS.test(first)) return undefined;
-        if (first.toLowerCase() !== "foreign_keys") {
-          return `Cannot run PRAGMA ${first}: Balsa manages the settings of the connection. Remove the statement`;
-        }
-        if (!this.#isReader) return undefined;
-        return "Cannot set PRAGMA foreign_keys in a query. Put it in a script, or pass { foreignKeys: false } to a write";
-    }
-    return undefined;
   }
 
   #translate(cause: unknown): unknown {
@@ -511,14 +407,4 @@ export class Connection {
     }
     return error;
   }
-}
-
-/** Returns true if the action reads something that differs between members. */
-function isLocal(action: number, name: string): boolean {
-  // A table-valued PRAGMA is reported as a table when it is compiled, though not
-  // in every join, and as a PRAGMA whenever it runs.
-  if (action === AUTH.PRAGMA) return LOCAL_PRAGMAS.test(name);
-  if (action !== AUTH.READ && action !== AUTH.CREATE_VTABLE) return false;
-  return LOCAL_TABLES.test(name) ||
-    /^pragma_/i.test(name) && LOCAL_PRAGMAS.test(name.slice("pragma_".length));
 }

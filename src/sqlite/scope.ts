@@ -5,7 +5,8 @@
  */
 import type { HostBudget } from "../host/access.ts";
 import { noop } from "../util/tasks.ts";
-import type { Connection, RawResult, Rules } from "./connection.ts";
+import type { Connection, RawResult } from "./connection.ts";
+import type { Rules } from "./authorizer.ts";
 import { SqlError, SQLITE } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
 import type { Caller } from "./writer.ts";
