@@ -22,14 +22,10 @@ import { LocalHost } from "./raft_host.ts";
 /** Runs work when Raft can spare the time. */
 export type HostBudget = Pick<TurnBudget, "run">;
 
-/** What all members of a host share. */
+/** What all members of a host share. There is one object per host. */
 export interface HostAccess {
   readonly budget: HostBudget;
   readonly clock: Clock;
-  /** Kept here because the limits on readers apply to the whole host. */
-  remoteFeeds: object | undefined;
-  /** Kept here because the limits on RPC bodies apply to the whole host. */
-  rpcBodies: object | undefined;
 }
 
 /** A live view of a member. Unlike `status()`, it is cheap to read in every call. */

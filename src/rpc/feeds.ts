@@ -65,6 +65,7 @@ const WRITE_MS = 0.1;
 const MIN_PAUSE_MS = 5;
 
 const utf8 = new TextEncoder();
+const feedsByHost = new WeakMap<HostAccess, RemoteFeeds>();
 
 /**
  * The streams of all apps and groups of a host. Their memory is the shared cache,
@@ -79,9 +80,9 @@ export class RemoteFeeds {
   #pauseEndsAt = -Infinity;
 
   static of(host: HostAccess): RemoteFeeds {
-    return host.remoteFeeds instanceof RemoteFeeds
-      ? host.remoteFeeds
-      : host.remoteFeeds = new RemoteFeeds(host);
+    const feeds = feedsByHost.get(host) ?? new RemoteFeeds(host);
+    feedsByHost.set(host, feeds);
+    return feeds;
   }
 
   private constructor(host: HostAccess) {

@@ -67,7 +67,7 @@ export interface PendingCallsOptions<Call> {
   /** Reports the end of each call to this host and its metrics. */
   readonly measured?: {
     readonly kind: "write" | "read";
-    readonly engine: Pick<HostEngine, "clock" | "metrics" | "settledCount">;
+    readonly engine: Pick<HostEngine, "clock" | "metrics" | "turns">;
   };
 }
 
@@ -189,7 +189,9 @@ export class PendingCalls<Call extends PendingCall<never>> {
   #settle(call: Call): boolean {
     if (call.isSettled) return false;
     call.isSettled = true;
-    if (this.#measured && !call.isBatch) this.#measured.engine.settledCount++;
+    if (this.#measured && !call.isBatch) {
+      this.#measured.engine.turns.countSettled();
+    }
     const last = this.#calls.pop();
     if (last !== undefined && last !== call) {
       last.position = call.position;

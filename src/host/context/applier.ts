@@ -9,7 +9,7 @@ import type { Clock } from "../../util/clock.ts";
 import { noop } from "../../util/tasks.ts";
 import { isInstance } from "../../util/realm.ts";
 import { TURN_MS } from "../limits/turn_budget.ts";
-import { MAX_SETTLED_PER_TURN } from "../engine/host_engine.ts";
+import { MAX_SETTLED_PER_TURN } from "../engine/turn_loop.ts";
 
 /**
  * Target duration of a slice. The slice size at least halves after a slower slice,

@@ -49,6 +49,7 @@ export interface GroupPeers {
 export interface ConnectionsOptions {
   /** The address of this host. */
   readonly address: string;
+  readonly clientAddress: string | null;
   readonly clock: Pick<Clock, "now">;
   readonly transport: Pick<Transport, "send">;
   /** Returns the members of a group that runs on this host. */
@@ -86,6 +87,13 @@ export class PeerConnections {
   /** Returns true if this host reaches another, but has received no frame from it. */
   isOneWay(address: string): boolean {
     return this.isConnected(address) && this.#unheard.has(address);
+  }
+
+  /** Returns the client address of a host, or `null` if unknown. */
+  clientAddressAt(address: string): string | null {
+    if (address === this.#options.address) return this.#options.clientAddress;
+    const state = this.states.get(address);
+    return state?.type === "connected" ? state.clientAddress : null;
   }
 
   /**

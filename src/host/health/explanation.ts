@@ -312,7 +312,7 @@ function explainWaiting(
   self: MemberId,
   { clock, engine }: MemberContext,
 ): Explanation {
-  const refusal = engine.refusals.latest(clock.now());
+  const refusal = engine.events.refusals.latest(clock.now());
   const reasons = [
     `member ${self} is waiting for the leader of its group to contact it`,
   ];

@@ -71,7 +71,9 @@ export class MessageGate {
     const { clock, engine, group, peers } = this.#context;
     const { clusterId } = message.snapshot.conf;
     const ignored = peers.admit(sender, { clusterId, message }, clock.now());
-    if (ignored !== null) engine.ignored(sender, group, message.from, ignored);
+    if (ignored !== null) {
+      engine.events.ignored(sender, group, message.from, ignored);
+    }
     return ignored;
   }
 

@@ -41,12 +41,6 @@ interface OwnCalls {
 
 /** Maximum number of checks that a member remembers. */
 const MAX_CHECKS = 8;
-/**
- * How many routine checks all leaders of a host may begin per `stateCheckMs`.
- * Each check costs several entries, which would multiply the cost of writes
- * that are scattered over many groups.
- */
-const CHECKS_PER_PERIOD = 20;
 
 /** The state at one `check` entry. */
 interface Check {
@@ -286,10 +280,7 @@ export class StateChecks {
   #reserveTime(delayMs: number): number {
     const { clock, engine } = this.#context;
     const periodMs = Math.min(delayMs, DEFAULT_STATE_CHECK_MS);
-    const now = clock.now();
-    engine.lastStateCheckAt = periodMs / CHECKS_PER_PERIOD +
-      Math.max(engine.lastStateCheckAt, now - periodMs);
-    return Math.ceil(engine.lastStateCheckAt - now);
+    return engine.limits.reserveStateCheck(clock.now(), periodMs);
   }
 
   #request(): void {

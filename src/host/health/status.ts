@@ -124,7 +124,9 @@ function describeMembers(
       id,
       address,
       // The address in the configuration is outdated if the member moved.
-      clientAddress: engine.clientAddressAt(peers.addressOf(id) ?? address),
+      clientAddress: engine.connections.clientAddressAt(
+        peers.addressOf(id) ?? address,
+      ),
       role: roleIn(core.conf, id),
       matchIndex: known?.matchIndex ?? null,
       state: known?.state ?? null,

@@ -54,7 +54,7 @@ export class SessionMemory {
 
   #findOldIndex(): LogIndex {
     const { clock, engine, settings } = this.#context;
-    const before = clock.now() - engine.minSessionMs -
+    const before = clock.now() - engine.limits.minSessionMs -
       RETRY_TIMEOUTS * settings.timeoutMs;
     while ((this.#periods[0]?.endsAt ?? Infinity) <= before) {
       this.#oldIndex = this.#periods.shift()?.index ?? 0;

@@ -160,7 +160,7 @@ export class Timeouts {
   tick(now: number): void {
     const { core, engine } = this.#context;
     // The followers of a quiesced group might not detect a leader failure.
-    if (engine.rewriteSlots.isWaiting(this.#checkSoon)) core.wake();
+    if (engine.limits.rewriteSlots.isWaiting(this.#checkSoon)) core.wake();
     const { appliedIndex, lastIndex } = core;
     const isStalled = appliedIndex < lastIndex &&
       appliedIndex === this.#appliedIndex;
@@ -182,7 +182,7 @@ export class Timeouts {
 
   stop(): void {
     this.#clearTimer();
-    this.#context.engine.rewriteSlots.end(this.#checkSoon);
+    this.#context.engine.limits.rewriteSlots.end(this.#checkSoon);
   }
 
   #clearTimer(): void {
@@ -212,7 +212,7 @@ export class Timeouts {
   #updateLeadership(): void {
     const { core: { role, term }, engine } = this.#context;
     if (role === "leader" && this.#leadership?.term === term) return;
-    if (this.#leadership) engine.rewriteSlots.end(this.#checkSoon);
+    if (this.#leadership) engine.limits.rewriteSlots.end(this.#checkSoon);
     this.#leadership?.end.abort();
     this.#leadership = role === "leader"
       ? {
@@ -245,7 +245,9 @@ export class Timeouts {
       if (proposed.size >= MAX_COMMANDS) break;
       const digest = digestValue(command);
       if (proposed.has(digest)) continue;
-      const slots = isRewriting && at === 0 ? engine.rewriteSlots : undefined;
+      const slots = isRewriting && at === 0
+        ? engine.limits.rewriteSlots
+        : undefined;
       if (slots?.mayBegin(this.#checkSoon) === false) continue;
       slots?.begin(this.#checkSoon, MAX_STEP_MS);
       proposed.add(digest);

@@ -50,7 +50,7 @@ export class IdleLinks {
    * A group with witnesses accepts this risk, so that they can hibernate.
    */
   get needsHeartbeats(): boolean {
-    return this.#engine.idleMs !== undefined &&
+    return this.#engine.transport.idleMs !== undefined &&
       this.#core.conf.witnesses.length === 0;
   }
 
@@ -59,7 +59,7 @@ export class IdleLinks {
    * {@linkcode isLeaderInDoubt}.
    */
   heardLeader(): boolean {
-    if (this.#engine.idleMs === undefined) return false;
+    if (this.#engine.transport.idleMs === undefined) return false;
     const wasQuiesced = this.#wasQuiesced;
     this.#wasQuiesced = this.#core.quiesced;
     return wasQuiesced && !this.#wasQuiesced;
@@ -100,7 +100,7 @@ export class IdleLinks {
 
   /** Called after each tick of the core, which is when a leader quiesces. */
   ticked(): void {
-    if (this.#engine.idleMs !== undefined && this.#core.quiesced) {
+    if (this.#engine.transport.idleMs !== undefined && this.#core.quiesced) {
       this.#wakingTicks = 0;
       this.#responders.clear();
     }
@@ -111,7 +111,7 @@ export class IdleLinks {
    * are left out, so that they can hibernate.
    */
   probe(): void {
-    if (this.#engine.idleMs === undefined) return;
+    if (this.#engine.transport.idleMs === undefined) return;
     const { conf: { voters, witnesses }, id: self } = this.#core;
     for (const id of voters) {
       if (id === self || witnesses.includes(id)) continue;
@@ -133,7 +133,7 @@ export class IdleLinks {
   }
 
   #probeRegularly(): void {
-    const { clock, idleMs } = this.#engine;
+    const { clock, transport: { idleMs } } = this.#engine;
     if (idleMs === undefined) return;
     this.probe();
     this.#timer = clock.setTimer(

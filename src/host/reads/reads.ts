@@ -127,7 +127,7 @@ export class Reads<Q, A> {
     this.#context = context;
     this.#proposals = proposals;
     this.#shedder = new MemberShedder(
-      context.engine.readShedder,
+      context.engine.limits.readShedder,
       context.core,
       context.clock,
       context.settings.timeoutMs,

@@ -13,7 +13,7 @@ import type {
 import type { StorageRepair } from "../../contracts/storage.ts";
 import type { PeerState } from "../../contracts/transport.ts";
 import type { GroupId } from "../../core/types.ts";
-import type { TimerClock } from "../../util/clock.ts";
+import type { Clock } from "../../util/clock.ts";
 import type { Log } from "../../util/log.ts";
 import type { ProblemList } from "../../contracts/problem_list.ts";
 import type { GroupDirectory } from "../group_directory.ts";
@@ -35,7 +35,7 @@ interface Outage {
 
 /** What the event log borrows from its host. */
 export interface EventLogHost {
-  readonly clock: TimerClock;
+  readonly clock: Clock;
   readonly directory: GroupDirectory;
   readonly log: Log;
 }
@@ -43,7 +43,7 @@ export interface EventLogHost {
 export class HostEventLog {
   readonly #log: Log;
   readonly #directory: GroupDirectory;
-  readonly #clock: TimerClock;
+  readonly #clock: Clock;
   readonly #waiting: ReadonlyMap<GroupId, Waiting>;
   readonly #hasLeft: (address: string) => boolean;
   /** By the address of the other host. */

@@ -258,7 +258,7 @@ export class SnapshotSender {
   }
 
   async #run(transfer: Outgoing): Promise<void> {
-    const { core, engine: { bulk }, group } = this.#context;
+    const { core, engine: { limits: { bulk } }, group } = this.#context;
     const { controller, message } = transfer;
     const { from, snapshot, term, to } = message;
     const address = this.#context.peers.addressOf(to);

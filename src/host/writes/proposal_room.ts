@@ -28,7 +28,7 @@ export class ProposalRoom {
     this.#context = context;
     const { clock, core, engine, logSize, settings } = context;
     this.shedder = new MemberShedder(
-      engine.writeShedder,
+      engine.limits.writeShedder,
       core,
       clock,
       settings.timeoutMs,

@@ -426,12 +426,12 @@ export class SimHost {
       tuning: { tickMs: options.clock.tickMs },
     });
     this.maxCommandBytes = settings.transport.maxCommandBytes ?? Infinity;
+    const { sharedBytes } = options.host;
     const raft = await LocalHost.start(settings, {}, {
-      adjustLimits: (engine) => {
-        const { sharedBytes } = options.host;
+      minSessionMs: sharedBytes === 0 ? undefined : 0,
+      adjustLimits: (limits) => {
         if (sharedBytes === 0) return;
-        engine.minSessionMs = 0;
-        for (const name of SHARED_LIMITS) engine.limits[name].fix(sharedBytes);
+        for (const name of SHARED_LIMITS) limits[name].fix(sharedBytes);
       },
       newNode: (group, nodeOptions, wake) => {
         const member = this.members.get(group);

@@ -35,7 +35,7 @@ function lowerLimits(
   amount = LIMIT,
 ) {
   for (const { catalog } of servers) {
-    const { limits } = memberOf(catalog.member).context.engine;
+    const limits = memberOf(catalog.member).context.engine.limits.shared;
     for (const resource of resources) limits[resource].fix(amount);
   }
 }
@@ -91,7 +91,7 @@ describe("the groups of a host", () => {
         const sizes = [
           sum(members, ({ core }) => core.tailBytes),
           sum(members, ({ runner }) => runner.results.bytes),
-          memberOf(tenants[0]).context.engine.limits.feeds.total,
+          memberOf(tenants[0]).context.engine.limits.shared.feeds.total,
         ];
         assert(
           sizes.every((bytes) => bytes > 0 && bytes <= LIMIT * 9 / 8),
@@ -167,7 +167,9 @@ describe("the groups of a host", () => {
       const { catalog } = await hosts.start(1, {
         host: { limits: { maxStateBytes: LIMIT } },
       });
-      memberOf(catalog.member).context.engine.limits.histories.fix(LIMIT / 8);
+      memberOf(catalog.member).context.engine.limits.shared.histories.fix(
+        LIMIT / 8,
+      );
       const put = {
         type: "put",
         key: "a",
@@ -190,7 +192,7 @@ describe("the groups of a host", () => {
         await catalog.create("a"),
         await catalog.create("b"),
       ];
-      memberOf(idle).context.engine.limits.sessions.fix(10_000);
+      memberOf(idle).context.engine.limits.shared.sessions.fix(10_000);
       const put = { type: "put", key: "a", value: new Uint8Array() } as const;
       const fill = (group: typeof idle) =>
         Promise.all(
@@ -221,7 +223,7 @@ describe("the groups of a host", () => {
     withHosts(1, async (hosts) => {
       const { catalog } = await hosts.start(1);
       const group = await catalog.create("a");
-      memberOf(group).context.engine.limits.sessions.fix(10_000);
+      memberOf(group).context.engine.limits.shared.sessions.fix(10_000);
       const put = { type: "put", key: "a", value: new Uint8Array() } as const;
       await group.session().propose(put);
       await new Promise((resolve) => setTimeout(resolve, 101_000));

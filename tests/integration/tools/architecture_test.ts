@@ -344,6 +344,8 @@ const privateRegistries: readonly string[] = [
   "src/machines/define/state/table.ts bindings",
   "src/machines/define/state/table.ts declaredSchemas",
   "src/member/drainable.ts uploads",
+  "src/rpc/feeds.ts feedsByHost",
+  "src/rpc/server.ts bodiesByHost",
   "src/rpc/stream_pools.ts sharedPools",
   "src/simulator/checks/conf_model.ts KEYS",
   "src/sqlite/sql_error.ts traced",
@@ -532,6 +534,33 @@ describe("The library", () => {
       .filter((path) => !/^src.sqlite\b/.test(path))
       .filter((path) => readCodeLines(path).some((line) => newer.test(line)));
     assertEquals(users, []);
+  });
+});
+
+describe("HostEngine", () => {
+  before(load);
+
+  /** Returns the declarations of its fields and setters, up to the name. */
+  const listFields = () => {
+    const { text = "" } =
+      sources.find(({ path }) => path === "src/host/engine/host_engine.ts") ??
+        {};
+    const body = /^export class HostEngine\b.*?^\}/ms.exec(text)?.[0] ?? "";
+    const fields = body.match(
+      /(?<=^ {2})(?:set \w+|(?:\w+ )*#?\w+(?=[?!]?[:;]| =))/gm,
+    );
+    assert(fields !== null && fields.includes("readonly clock"));
+    return fields;
+  };
+
+  // Put new state into the part that uses it, such as `HostLimits`.
+  it("has at most 25 fields", () => {
+    assertEquals(listFields().slice(25), []);
+  });
+
+  it("has no field that other code can assign", () => {
+    const writable = listFields().filter((field) => !/readonly |#/.test(field));
+    assertEquals(writable, []);
   });
 });
 

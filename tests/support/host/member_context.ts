@@ -37,7 +37,7 @@ export interface ContextFakes {
   readonly announcer?: Partial<TestContext["announcer"]>;
   readonly storage?: Partial<HostEngine["storage"]>;
   readonly pipeline?: Partial<HostEngine["pipeline"]>;
-  readonly bulk?: HostEngine["bulk"];
+  readonly bulk?: HostEngine["limits"]["bulk"];
   readonly settings?: Partial<Omit<GroupSettings, "core">>;
   readonly coreSettings?: Partial<GroupSettings["core"]>;
   readonly electionMs?: number;
@@ -70,7 +70,7 @@ export function memberContext(fakes: ContextFakes = {}): TestContext {
     announcer: overlay(context.announcer, announcer),
     core: overlay(context.core, core),
     engine: overlay(engine, {
-      bulk: bulk ?? engine.bulk,
+      limits: overlay(engine.limits, { bulk: bulk ?? engine.limits.bulk }),
       pipeline: overlay(engine.pipeline, pipeline),
       storage: overlay(engine.storage, storage),
     }),
@@ -123,6 +123,7 @@ function newMember(clock: ManualClock): Member<string, number, null, string[]> {
       clientAddress: null,
       clock,
       storage: new MemoryDisk().storage(),
+      storageId: "disk-1",
       tickMs,
       transport: new FakeNetwork().transport(),
     }),

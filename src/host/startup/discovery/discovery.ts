@@ -46,7 +46,7 @@ export class Discovery {
     );
     engine.requests.respond(JOIN, (data, address) => {
       const request = parseWith(JOIN_REQUEST, data);
-      engine.checkAddress(address);
+      engine.transport.checkAddress?.(address);
       const member = memberOf(request.group);
       return member === undefined
         ? { reason: "the leader has stopped" }

@@ -85,12 +85,12 @@ export class Search {
         const place = await unlessAborted(this.#round(), signal);
         if (engine.storageFailure !== null) throw engine.storageFailure;
         if (typeof place !== "string") return place;
-        engine.reportWaiting({ group, reason: place });
+        engine.events.reportWaiting({ group, reason: place });
         pauseMs = Math.min(pauseMs, LONGEST_PAUSE_MS);
         await sleep(pauseMs, { clock: engine.clock, signal });
       }
     } finally {
-      engine.endWaiting(group);
+      engine.events.endWaiting(group);
     }
   }
 

@@ -153,7 +153,7 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     ],
     patches: [{
       find:
-        `for (const member of this.#members.values()) member.clockJumped();`,
+        `for (const member of this.turns.members.values()) member.clockJumped();`,
       replace: ``,
     }],
   },
@@ -165,8 +165,8 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     tests: ["tests/unit/host/engine/write_batching_test.ts"],
     patches: [{
       find: `this.#deliver(now);
-    this.#tick(now);`,
-      replace: `this.#tick(now);
+    if (ticks.run(now, this.#tick)) this.request();`,
+      replace: `if (ticks.run(now, this.#tick)) this.request();
     this.#deliver(now);`,
     }],
   },

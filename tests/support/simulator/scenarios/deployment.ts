@@ -342,7 +342,7 @@ export class Server {
       }),
       {},
       {
-        adjustLimits: ({ limits }) => {
+        adjustLimits: (limits) => {
           if (sharedBytes === undefined) return;
           for (const name of SHARED_LIMITS) limits[name].fix(sharedBytes);
         },

@@ -14,6 +14,7 @@ describe("PeerConnections", () => {
       address: "a:1",
       clock,
       transport: { send },
+      clientAddress: null,
       peersOf: () => undefined,
     });
     return { clock, connections };

@@ -2,8 +2,9 @@ import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import {
   HostEngine,
-  type Participant,
+  type HostObserver,
 } from "../../../../src/host/engine/host_engine.ts";
+import type { Participant } from "../../../../src/host/engine/participant.ts";
 import { StateMemory } from "../../../../src/host/limits/state_memory.ts";
 import { Log } from "../../../../src/util/log.ts";
 import type { GroupWrite } from "../../../../src/contracts/storage.ts";
@@ -19,12 +20,14 @@ import {
 } from "../../../support/host/world.ts";
 import { ProblemList } from "../../../../src/contracts/problem_list.ts";
 
-function newEngine(clock: ManualClock): HostEngine {
+function newEngine(clock: ManualClock, observer?: HostObserver): HostEngine {
   return new HostEngine({
     memory: new StateMemory(),
     log: new Log(undefined, "host"),
     clock,
+    observer,
     storage: new MemoryDisk().storage(),
+    storageId: "disk-1",
     transport: new FakeNetwork().transport(),
     tickMs: TICK_MS,
     address: "a:1",
@@ -77,12 +80,11 @@ function bytesOf({ entries }: GroupWrite): number {
 describe("HostEngine", () => {
   it("does not notify its observer once closed", () => {
     const told: string[] = [];
-    const engine = newEngine(new ManualClock());
-    engine.observer = {
+    const engine = newEngine(new ManualClock(), {
       peerReturned: (address) => told.push(address),
       voterAdded: () => {},
       close: () => told.push("closed"),
-    };
+    });
     const comeBack = () => {
       const reason = "refused";
       engine.peerState("b:1", { type: "unreachable", refused: true, reason });
@@ -125,7 +127,7 @@ describe("HostEngine with many groups", () => {
     const slow = participant(1, {
       collect: () => {
         clock.skip(100);
-        engine.wake(slow);
+        engine.turns.wake(slow);
       },
     });
     engine.add(slow);
@@ -143,7 +145,7 @@ describe("HostEngine with many groups", () => {
       }));
     }
     while (applied < 1_000) clock.runScheduled();
-    assertEquals(engine.counters.turnCount, 10);
+    assertEquals(engine.turns.count, 10);
     engine.close();
   });
 
@@ -156,7 +158,7 @@ describe("HostEngine with many groups", () => {
         hasApplies: true,
         collect: () => {
           if (engine.budget.admit(member)) clock.skip(10);
-          engine.wake(member);
+          engine.turns.wake(member);
         },
         applySlice: () => {
           clock.skip(10);
@@ -183,7 +185,7 @@ describe("HostEngine with many groups", () => {
       clock.fireNext(TICK_MS);
       while (clock.runScheduled());
       assertEquals(ticked, all);
-      assertEquals(engine.counters.turnCount, turns);
+      assertEquals(engine.turns.count, turns);
       engine.close();
     });
   }
@@ -247,8 +249,8 @@ describe("HostEngine with many groups", () => {
         },
         applySlice: () => {
           pendingCount--;
-          engine.settledCount++;
-          const { turnCount } = engine.counters;
+          engine.turns.countSettled();
+          const turnCount = engine.turns.count;
           settledByTurn.set(turnCount, (settledByTurn.get(turnCount) ?? 0) + 1);
         },
       }));

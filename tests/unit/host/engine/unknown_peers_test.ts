@@ -15,6 +15,7 @@ describe("a host with connections from many unknown hosts", () => {
       log: new Log(undefined, "host"),
       clock: new ManualClock(),
       storage: new MemoryDisk().storage(),
+      storageId: "disk-1",
       transport: new FakeNetwork().transport(),
       tickMs: TICK_MS,
       address: addressOf(1),
@@ -26,9 +27,12 @@ describe("a host with connections from many unknown hosts", () => {
       const state = { type, clientAddress, storageId: null } as const;
       engine.peerState(`host-${i}:1`, state);
     }
-    assertEquals(engine.clientAddressAt("host-0:1"), null);
-    assertEquals(engine.clientAddressAt("host-2:1"), "web-2:80");
-    assertEquals(engine.clientAddressAt("host-4096:1"), "web-4096:80");
+    assertEquals(engine.connections.clientAddressAt("host-0:1"), null);
+    assertEquals(engine.connections.clientAddressAt("host-2:1"), "web-2:80");
+    assertEquals(
+      engine.connections.clientAddressAt("host-4096:1"),
+      "web-4096:80",
+    );
     engine.close();
   });
 });

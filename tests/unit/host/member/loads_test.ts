@@ -60,7 +60,7 @@ describe("a load", () => {
       return new Promise<never>(() => {});
     };
     const context = memberContext({ storage: { read } });
-    context.engine.limits.loads.fix(150);
+    context.engine.limits.shared.loads.fix(150);
     for (const memory of [1, 2, 3, 4].map(() => new LogMemory(context))) {
       memory.dispatch({ committedEntries: [], loads: [SEND] });
     }

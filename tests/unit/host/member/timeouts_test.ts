@@ -394,11 +394,11 @@ describe("The steps of a rewrite", () => {
       const { leader } = present(groups[0]);
       const { engine } = present(LocalGroup.memberOf(leader)).context;
       const others = Array.from({ length: 8 }, () => () => {});
-      for (const other of others) engine.rewriteSlots.begin(other);
+      for (const other of others) engine.limits.rewriteSlots.begin(other);
       await world.value(leader.propose("begin"));
       await world.advance(3_000);
       assertEquals(leader.status().quiesced, false);
-      for (const other of others) engine.rewriteSlots.end(other);
+      for (const other of others) engine.limits.rewriteSlots.end(other);
       await world.until("the group quiesces", () => leader.status().quiesced);
     }));
 
