@@ -16,6 +16,17 @@ describe("read index (§6.4)", () => {
     assertEquals(cluster.member(2).readStates, [{ context: 6, index: 2 }]);
   });
 
+  it("is the commit index even if the leader has not applied it yet (H93)", () => {
+    const cluster = new FakeHostCluster(3);
+    cluster.elect(1);
+    cluster.member(1).slowMachine = true;
+    cluster.node(1).propose([bytes("a")]);
+    cluster.settle();
+    cluster.node(1).readIndex(5);
+    cluster.settle();
+    assertEquals(cluster.member(1).readStates, [{ context: 5, index: 2 }]);
+  });
+
   it("waits until an entry of the current term is committed (H93)", () => {
     const cluster = new FakeHostCluster(3);
     cluster.drop = (m) => m.type === "appendEntriesResponse";

@@ -14,6 +14,7 @@ const EMPTIED: readonly Mutant[] = [
     id: "majority-bootstraps",
     hazard: "H80",
     what: "a majority of empty initial members elects a first leader",
+    tests: ["tests/unit/core/profile_test.ts"],
     patches: [{
       find: `? tracker.unanimousResult()`,
       replace: `? tracker.voteResult()`,

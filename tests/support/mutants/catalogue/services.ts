@@ -149,6 +149,7 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     id: "snapshot-with-present-conf",
     hazard: "H68, H69",
     what: "a leader sends an older snapshot with the current configuration",
+    tests: ["tests/unit/core/snapshot_test.ts"],
     patches: [{
       find: `term: raft.term,
     snapshot,`,
@@ -183,6 +184,7 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     id: "failed-snapshot-believed",
     hazard: "H34, H75",
     what: "a leader treats a failed snapshot transfer as successful",
+    tests: ["tests/unit/core/snapshot_test.ts"],
     patches: [{
       find: `if (!ok) progress.pendingSnapshotIndex = 0;`,
       replace: ``,
@@ -299,6 +301,7 @@ const READ_MUTANTS: readonly Mutant[] = [
     id: "read-at-applied-index",
     hazard: "H93",
     what: "a read waits for the leader's applied index, not its commit index",
+    tests: ["tests/unit/core/read_test.ts"],
     patches: [{
       find: `  readOnly.add(request, log.commitIndex);`,
       replace: `  readOnly.add(request, log.appliedIndex);`,

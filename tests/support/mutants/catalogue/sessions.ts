@@ -53,11 +53,25 @@ const TABLE_MUTANTS: readonly Mutant[] = [
     id: "expiry-by-local-count",
     hazard: "H103",
     what: "the limit of stored clients depends on a member's own snapshots",
-    checkers: UNSAFE_RETRIES,
     patches: [{
       find: `    this.#owner = Symbol();`,
       replace: `    this.#owner = Symbol();
     this.#commandCount += 1;`,
+    }],
+  },
+  {
+    id: "refusal-by-local-count",
+    hazard: "H103",
+    what: "a member refuses every tenth command since its start as expired",
+    checkers: UNSAFE_RETRIES,
+    patches: [{
+      find:
+        `  admit(ref: SessionRef, index: LogIndex, digest: number): SessionCheck {`,
+      replace: `  #admitCount = 0;
+  admit(ref: SessionRef, index: LogIndex, digest: number): SessionCheck {
+    if (++this.#admitCount % 10 === 0) {
+      return { type: "expired", lowWaterMark: ref.sequence };
+    }`,
     }],
   },
   {
