@@ -33,10 +33,15 @@ import { formatBytes } from "../util/format_bytes.ts";
 import type { Invocation } from "./command.ts";
 import { type CliExitCode, EXIT, ExitError, usage } from "./exit.ts";
 import { progressBar, showProgress, withBar } from "./output.ts";
-import { jsonPost, ResponseError } from "./servers.ts";
+import { FLAG_NAMES, jsonPost, ResponseError } from "./servers.ts";
 
 /** HTTP statuses that mean that a restore has certainly not taken effect. */
 const REFUSAL_STATUSES = [400, 404, 409, 410, 422, 507];
+
+const MOVE_FLAG_NAMES = {
+  from: FLAG_NAMES,
+  to: { ...FLAG_NAMES, url: "--to", credentials: "--to-token-file, or --cert" },
+};
 
 /** `backup FILE` */
 export function runBackup(call: Invocation): Promise<CliExitCode> {
@@ -62,7 +67,7 @@ async function backUp(
     );
   }
   // Check the token with a small request first, because the errors of
-  // `fetchBackup` contain no advice.
+  // `fetchBackup` name no flags, and all have the code `unreachable`.
   const check = await servers.call(`${prefix}/explain`);
   if (!check.ok) return await call.fail(check);
   await check.arrayBuffer();
@@ -118,10 +123,7 @@ export async function runGroupRestore(call: Invocation): Promise<CliExitCode> {
   let offset = 0;
   const send = (signal: AbortSignal) =>
     uploadBackup(begun, readFile(file), {
-      // The connection can be reused here, because it is harmless if the runtime
-      // silently sends a part twice.
-      send: (path, init) =>
-        servers.call(path, { ...init, headers: { connection: "keep-alive" } }),
+      send: (path, init) => servers.call(path, init),
       read: (response) => servers.parse(response, uploadSchema),
       progress(sentBytes) {
         offset = sentBytes;
@@ -170,8 +172,8 @@ export async function runGroupMove(call: Invocation): Promise<CliExitCode> {
     const steps = new Set<string>();
     const progress = (step: string) => steps.add(text = step);
     const options = { from, to, cancel, force, lost, progress, signal };
-    const { endpoints } = destination;
-    return await moveGroupAmong(name, options, endpoints).catch((error) => {
+    const command = { endpoints: destination.endpoints, ...MOVE_FLAG_NAMES };
+    return await moveGroupAmong(name, options, command).catch((error) => {
       // If a host has died, continue with another one.
       if (isRaftError(error, "groupMoving") && !signal.aborted) {
         return move(signal, error);

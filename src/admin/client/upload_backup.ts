@@ -4,6 +4,7 @@
  * @module
  */
 import { RaftError } from "../../contracts/errors.ts";
+import { parseMemberError } from "../../http/admin_client.ts";
 import { MAX_PART_BYTES, type UploadBody } from "../schemas.ts";
 
 /**
@@ -45,7 +46,8 @@ export async function uploadBackup(
       const response = await send(path, { method: "PUT", body });
       // The restore itself can fail with 404 too, and reports that only once.
       const isMiss = response.status === 404 &&
-        (await response.clone().text()).includes('"noSuchUpload"');
+        parseMemberError(await response.clone().text())?.code ===
+          "noSuchUpload";
       if (!isMiss || misses === MAX_MISSES) {
         return await read(response);
       }

@@ -2,7 +2,7 @@ import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { describe, it } from "node:test";
 import { ExitError } from "../../../src/cli/exit.ts";
 import { Servers } from "../../../src/cli/servers.ts";
-import { fetchWithCa } from "../../../src/recovery/backup/fetch_with_ca.ts";
+import { fetchWithCa } from "../../../src/http/fetch_with_ca.ts";
 import { HOSTS } from "../../support/certificates.ts";
 import { withServer } from "../../support/cli/run.ts";
 

@@ -1,7 +1,7 @@
 /** Tests HTTPS requests to servers with a private CA. */
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { after, before, describe, it, mock } from "node:test";
-import { fetchWithCa } from "../../../src/recovery/backup/fetch_with_ca.ts";
+import { fetchWithCa } from "../../../src/http/fetch_with_ca.ts";
 import {
   listen,
   type TestServer,

@@ -67,7 +67,7 @@ const importRules: Readonly<Record<string, ImportRule>> = {
     code: ["util", "contracts", "npm:zod", "npm:cbor-x", "npm:@noble/hashes"],
     types: ["core"],
   },
-  http: { code: common },
+  http: { code: [...common, "transports/node", "node:", "npm:zod"] },
   rsm: { code: [...common, "core", "npm:zod"] },
   host: { code: [...common, "core", "rsm", "npm:zod"] },
   member: {
@@ -148,6 +148,7 @@ const importRules: Readonly<Record<string, ImportRule>> = {
     code: [
       ...common,
       "admin",
+      "http",
       "root",
       "storage/common",
       "recovery",
@@ -174,6 +175,7 @@ const importRules: Readonly<Record<string, ImportRule>> = {
       ...fileStorage,
       "catalog",
       "core",
+      "http",
       "machines",
       "rsm",
       "storage/kv",
@@ -218,7 +220,7 @@ const importRules: Readonly<Record<string, ImportRule>> = {
 
 /** The Raft library with its adapters. All other parts are built on it. */
 const libraryLayer =
-  /^(?:mod\.ts$|storage\/|transports\/|src\/(?:codec|contracts|core|host|recovery|rsm|util)\/)/;
+  /^(?:mod\.ts$|storage\/|transports\/|src\/(?:codec|contracts|core|host|http|recovery|rsm|util)\/)/;
 
 /** The only imports from the Raft library into the layer that is built on it. */
 const upwardImports: readonly string[] = [

@@ -7,7 +7,7 @@ import { afterEach, describe, it } from "node:test";
 import { promisify } from "node:util";
 import { Servers } from "../../../src/cli/servers.ts";
 import { fetchBackup } from "../../../src/recovery/backup/fetch_backup.ts";
-import { fetchWithCa } from "../../../src/recovery/backup/fetch_with_ca.ts";
+import { fetchWithCa } from "../../../src/http/fetch_with_ca.ts";
 import { HttpTransport } from "../../../transports/http/mod.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
 import { freePorts, LONG_TIMEOUT } from "../../support/ports.ts";

@@ -5,30 +5,21 @@
  */
 import * as z from "zod/mini";
 import type { MovePlan } from "../../../catalog/list/entries.ts";
-import { MOVE_STEPS } from "../../../catalog/moves.ts";
 import { abortSignal, callback, parseOptions } from "../../../codec/options.ts";
-import {
-  httpStatusOf,
-  RaftError,
-  type RaftErrorCode,
-} from "../../../contracts/errors.ts";
 import { NAME } from "../../../host/settings.ts";
 import {
   ADMIN_ADDRESS,
   type AdminAddress,
-  readBody,
-  readResponse,
-  requestAdmin,
-} from "../../../recovery/backup/fetch_backup.ts";
-import type { FetchWithCaOptions } from "../../../recovery/backup/fetch_with_ca.ts";
+} from "../../../http/admin_client.ts";
+import type { SettingNames } from "../../../http/advice.ts";
 import { formatBytes } from "../../../util/format_bytes.ts";
 import { NUMBER_PREFIX } from "../../../util/group_selector.ts";
-import { parseOrNull } from "../../../util/parse_json.ts";
 import { redactUrls } from "../../../util/redact.ts";
-import { sleep, within } from "../../../util/timers.ts";
-import { errorSchema, uploadSchema } from "../../schemas.ts";
+import { sleep } from "../../../util/timers.ts";
+import { uploadSchema } from "../../schemas.ts";
 import { uploadBackup } from "../upload_backup.ts";
-import { runMover, type RunStep } from "./mover.ts";
+import { MoveClient } from "./move_client.ts";
+import { runMover } from "./mover.ts";
 
 /** Options of {@linkcode moveGroup}. */
 export interface MoveGroupOptions {
@@ -70,9 +61,6 @@ const OPTIONS = z.strictObject({
   progress: z.optional(callback()),
   signal: z.optional(abortSignal()),
 });
-
-const MAX_EXCERPT_LENGTH = 200;
-const PROBE_MS = 5_000;
 
 /**
  * Moves a catalog's named group to another cluster, as `balsa groups move` does.
@@ -128,35 +116,44 @@ export function moveGroup(
   return moveGroupAmong(name, options);
 }
 
-/** @param endpoints All known URLs of the destination, including that of `to`. */
+/** What `balsa groups move` knows in addition to the options. */
+interface MoveCommand {
+  /** All URLs of the destination, including that of the option `to`. */
+  readonly endpoints: readonly string[];
+  readonly from: SettingNames;
+  readonly to: SettingNames;
+}
+
 export async function moveGroupAmong(
   name: string,
   options: MoveGroupOptions,
-  endpoints?: readonly string[],
+  command?: MoveCommand,
 ): Promise<string> {
   parseOptions("Cannot move a group", z.object({ name: NAME }), { name });
   parseOptions("Cannot move a group", OPTIONS, options);
   const { cancel = false, force = false, progress = () => {}, signal } =
     options;
-  const source = new AdminClient("source", options.from, { name, signal });
-  const destination = new AdminClient("destination", options.to, {
-    name,
-    signal,
-  });
-  const urls = endpoints ?? [`${options.to.url}`];
+  const connect = (side: "from" | "to", role: string) =>
+    new MoveClient(name, options[side], {
+      role,
+      names: command?.[side],
+      signal,
+    });
+  const source = connect("from", "source");
+  const destination = connect("to", "destination");
+  const urls = command?.endpoints ?? [`${options.to.url}`];
   const copy = async (move: MovePlan) => {
     // By number, so that a late request cannot get a later group with this name.
     const path = `/groups/${NUMBER_PREFIX}${move.group}/backup`;
-    const response = await source.send(path, {});
+    const response = await source.http.send(path);
     if (!response.ok || !response.body) {
-      return await source.read(response, z.never());
+      return await source.http.read(response, z.never());
     }
     try {
-      const body = JSON.stringify({ move });
-      const begun = await destination.post("restore", body, uploadSchema);
-      await uploadBackup(begun, readBody(response.body, { signal }), {
-        send: (path, init) => destination.send(path, init),
-        read: (response) => destination.read(response, uploadSchema),
+      const begun = await destination.post("restore", { move }, uploadSchema);
+      await uploadBackup(begun, source.http.stream(response.body), {
+        send: (path, init) => destination.http.send(path, init),
+        read: (response) => destination.http.read(response, uploadSchema),
         progress: (bytes, isComplete) =>
           progress(
             isComplete
@@ -182,113 +179,4 @@ export async function moveGroupAmong(
     progress,
     sleep: (ms) => sleep(ms, signal && { signal }),
   });
-}
-
-class AdminClient {
-  readonly #address: AdminAddress;
-  readonly #base: string;
-  readonly #label: string;
-  readonly #name: string;
-  readonly #signal: AbortSignal | undefined;
-  #hasResponded = false;
-
-  constructor(
-    role: "source" | "destination",
-    address: AdminAddress,
-    { name, signal }: { name: string; signal: AbortSignal | undefined },
-  ) {
-    this.#address = address;
-    this.#base = `${address.url}`.replace(/\/$/, "");
-    this.#label = `the ${role} at ${redactUrls(this.#base)}`;
-    this.#name = name;
-    this.#signal = signal;
-  }
-
-  readonly runStep: RunStep = (step, input) =>
-    this.post(
-      `move/${step}`,
-      JSON.stringify({ input }),
-      MOVE_STEPS[step][1] as never,
-    );
-
-  async post<T>(
-    route: string,
-    body: string,
-    schema: z.core.$ZodType<T>,
-  ): Promise<T> {
-    const path = `/groups/${encodeURIComponent(this.#name)}/${route}`;
-    const response = await this.send(path, { method: "POST", body });
-    return await this.read(response, schema);
-  }
-
-  send(
-    path: string,
-    init: Pick<FetchWithCaOptions, "body" | "method">,
-  ): Promise<Response> {
-    const url = this.#base + path;
-    return requestAdmin({ ...this.#address, url, signal: this.#signal }, init);
-  }
-
-  async read<T>(response: Response, schema: z.core.$ZodType<T>): Promise<T> {
-    const { ok, status } = response;
-    const context = `Got status ${status} from ${this.#label}`;
-    const text = await readResponse(response, context);
-    const parsed = z.safeParse(schema, parseOrNull(text));
-    this.#hasResponded ||= ok && parsed.success || isMemberError(text);
-    if (ok && parsed.success) return parsed.data;
-    throw toError(status, text, context);
-  }
-
-  /** Also tries each URL with the other scheme, which is the likeliest mistake. */
-  async findResponder(urls: readonly string[]): Promise<string | undefined> {
-    if (this.#hasResponded) return redactUrls(this.#base);
-    const candidates = urls.flatMap((text) => {
-      const { host, pathname } = new URL(text);
-      const rest = host + pathname.replace(/\/$/, "");
-      return [`https://${rest}`, `http://${rest}`];
-    });
-    const end = new AbortController();
-    const probes = candidates.map((base) =>
-      within(this.#probe(base, end.signal), PROBE_MS).catch(() => false)
-    );
-    const responds = await Promise.all(probes);
-    end.abort();
-    this.#signal?.throwIfAborted();
-    return candidates.find((_, at) => responds[at]);
-  }
-
-  /** Sends no token and no input, so a member responds with an error. */
-  async #probe(base: string, signal: AbortSignal): Promise<boolean> {
-    const { ca, cert, key } = base.startsWith("https:") ? this.#address : {};
-    const url = `${base}/groups/-/move/describe`;
-    const address = { ca, cert, key, signal, url };
-    const response = await requestAdmin(address, { method: "POST" });
-    return isMemberError(await response.text());
-  }
-}
-
-function isMemberError(text: string): boolean {
-  return errorSchema.safeParse(parseOrNull(text)).success;
-}
-
-function toError(status: number, text: string, context: string): RaftError {
-  const { error } = errorSchema.safeParse(parseOrNull(text)).data ?? {};
-  const options = { outcome: error?.outcome };
-  const code = error?.code as RaftErrorCode;
-  if (error && typeof httpStatusOf(code) === "number") {
-    return new RaftError(code, error.message, options);
-  }
-  const page = text.replace(/<[^<>]*>/g, " ").replace(/\s+/g, " ").trim();
-  const reason = error?.message ??
-    `"${
-      page.slice(0, MAX_EXCERPT_LENGTH)
-    }", which does not come from a member. Check the URL, and any proxy in between`;
-  // Only a proxy's error shows that no member responds.
-  const outage = error ? "noLeader" : "unreachable";
-  const refusal = status === 401 ? "forbidden" : "unsupported";
-  return new RaftError(
-    status < 500 ? refusal : outage,
-    `${context}: ${reason}`,
-    options,
-  );
 }

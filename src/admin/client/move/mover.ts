@@ -11,10 +11,12 @@ import type {
   StepOutput,
 } from "../../../catalog/moves.ts";
 import {
+  actionOf,
   isRaftError,
   messageOf,
   MIN_FENCE_MS,
   RaftError,
+  toClause,
 } from "../../../contracts/errors.ts";
 import { judge, judgeSilence, type Orders, Undecided } from "./judge.ts";
 
@@ -230,7 +232,12 @@ class Mover {
   }
 
   #unfinished(cause: unknown): RaftError {
-    const reason = messageOf(cause).replace(/^Cannot move group ".*?": /, "");
+    // A member's error arrives as a whole sentence, which names its own action.
+    const failure = !isRaftError(cause)
+      ? `${this.#action}: ${messageOf(cause)}`
+      : actionOf(cause) === undefined
+      ? cause.message
+      : `${this.#action}: ${toClause(cause)}`;
     const advice = cause instanceof Undecided
       ? ""
       : this.#options.cancel
@@ -238,7 +245,7 @@ class Mover {
       : ". Run the command again to finish it, or with --cancel to undo it";
     return new RaftError(
       "groupMoving",
-      `${this.#action}: ${reason}. The move is unfinished, and the source refuses all calls to the group${advice}`,
+      `${failure}. The move is unfinished, and the source refuses all calls to the group${advice}`,
       { cause, outcome: "unknown" },
     );
   }

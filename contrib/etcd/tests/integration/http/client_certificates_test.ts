@@ -8,7 +8,7 @@ import {
 import type { Buffer } from "node:buffer";
 import { describe, it, mock } from "node:test";
 import { connect, type ConnectionOptions } from "node:tls";
-import { fetchWithCa } from "../../../../../src/recovery/backup/fetch_with_ca.ts";
+import { fetchWithCa } from "../../../../../src/http/fetch_with_ca.ts";
 import {
   CA,
   EXPIRED_CA,

@@ -2,7 +2,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
-import { fetchWithCa } from "../../../../../src/recovery/backup/fetch_with_ca.ts";
+import { fetchWithCa } from "../../../../../src/http/fetch_with_ca.ts";
 import { CA, HOSTS } from "../../../../../tests/support/certificates.ts";
 import {
   assertValue,

@@ -9,7 +9,7 @@ import { text as readText } from "node:stream/consumers";
 import {
   fetchWithCa,
   type FetchWithCaOptions,
-} from "../../../../../src/recovery/backup/fetch_with_ca.ts";
+} from "../../../../../src/http/fetch_with_ca.ts";
 import type { TestProcess } from "../../../../../tests/support/e2e/process.ts";
 import { until } from "../../../../../tests/support/waiting.ts";
 

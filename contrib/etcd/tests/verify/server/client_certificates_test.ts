@@ -8,7 +8,7 @@ import {
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, it } from "node:test";
-import { fetchWithCa } from "../../../../../src/recovery/backup/fetch_with_ca.ts";
+import { fetchWithCa } from "../../../../../src/http/fetch_with_ca.ts";
 import {
   CA,
   HOSTS,

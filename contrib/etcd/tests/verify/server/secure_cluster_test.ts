@@ -8,7 +8,7 @@ import {
 import {
   fetchWithCa,
   type FetchWithCaOptions,
-} from "../../../../../src/recovery/backup/fetch_with_ca.ts";
+} from "../../../../../src/http/fetch_with_ca.ts";
 import { balsa } from "../../../../../tests/support/cli/run.ts";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";

@@ -9,8 +9,8 @@ import { request } from "node:https";
 import {
   denoHttpClient,
   httpsOptions,
-} from "../../../transports/node/https_clients.ts";
-import { bypassProxy } from "../../util/proxy.ts";
+} from "../../transports/node/https_clients.ts";
+import { bypassProxy } from "../util/proxy.ts";
 
 /** Options of {@linkcode fetchWithCa}. */
 export interface FetchWithCaOptions {

@@ -1,0 +1,252 @@
+/**
+ * Sends requests to an admin app, and explains their failures. The commands, the
+ * mover and `fetchBackup()` all use this client.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import { actionError, messageOf, type RaftError } from "../contracts/errors.ts";
+import { isLocalError, unwrapFetchError } from "../util/fetch_errors.ts";
+import { parseOrNull } from "../util/parse_json.ts";
+import { bypassProxy, proxyHint } from "../util/proxy.ts";
+import { checkHeaderValue, redactUrls } from "../util/redact.ts";
+import { within } from "../util/timers.ts";
+import {
+  adviseOnCode,
+  explainFetchError,
+  OPTION_NAMES,
+  type SettingNames,
+} from "./advice.ts";
+import type { FetchWithCaOptions } from "./fetch_with_ca.ts";
+
+/** Where an admin app is, and the credentials that it needs. */
+export interface AdminAddress {
+  /** The URL at which the admin app is mounted. */
+  readonly url: string | URL;
+  /** Headers of the request, for example `authorization`. @default {none} */
+  readonly headers?: Readonly<Record<string, string>> | undefined;
+  /**
+   * Certificates of the authorities to trust for an `https:` URL, in PEM. On
+   * Deno, those of the system remain trusted too; see
+   * `docs/deployment/security.md`.
+   *
+   * @default {those of the system}
+   */
+  readonly ca?: string | undefined;
+  /** The certificate that the client presents, in PEM. @default {none} */
+  readonly cert?: string | undefined;
+  /** The private key of `cert`, in PEM. @default {none} */
+  readonly key?: string | undefined;
+}
+
+export const ADMIN_ADDRESS = {
+  url: z.union([z.string(), z.instanceof(URL)], { error: "a URL" }),
+  headers: z.optional(
+    z.record(z.string(), z.string(), { error: "a plain object" }),
+  ),
+  ca: z.optional(z.string()),
+  cert: z.optional(z.string()),
+  key: z.optional(z.string()),
+};
+
+export interface AdminClientOptions {
+  /** Creates the error for a response that is an error, or has the wrong form. */
+  readonly toError: (response: FailedResponse) => Error;
+  /** What errors call the cluster, such as `source`. */
+  readonly role?: string;
+  readonly names?: SettingNames | undefined;
+  /** Cancels all requests, which then reject with its reason. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+export type AdminRequest = Omit<FetchWithCaOptions, "ca" | "cert" | "key">;
+
+export interface FailedResponse {
+  readonly status: number;
+  readonly body: string;
+  /** `undefined` if the response does not come from a member. */
+  readonly error: MemberError | undefined;
+  /** The member's message, or else the start of the body. */
+  readonly text: string;
+  /** What the user can do, to be appended to a message. May be empty. */
+  readonly advice: string;
+  /** A complete message, with the advice. */
+  readonly message: string;
+}
+
+const MEMBER_ERROR = z.object({
+  code: z.string(),
+  message: z.string(),
+  outcome: z.optional(z.enum(["notAppended", "unknown"])),
+  movedTo: z.optional(z.string()),
+  data: z.optional(z.unknown()),
+});
+const ERROR_BODY = z.object({ error: MEMBER_ERROR });
+
+type MemberError = z.infer<typeof MEMBER_ERROR>;
+
+/** Timeout of a silent server. One that loses power never closes the connection. */
+const IDLE_MS = 60_000;
+
+/** Longest part of a response to print if it does not come from a member. */
+const MAX_EXCERPT_LENGTH = 200;
+
+/** Returns the error in a response's body, if a member has written it. */
+export function parseMemberError(body: string): MemberError | undefined {
+  return ERROR_BODY.safeParse(parseOrNull(body)).data?.error;
+}
+
+/**
+ * A client of one URL. It follows no redirects, and never reuses a connection:
+ * if a reused one breaks, Deno and Bun silently send the request again. A change
+ * could then be applied twice, or be reported as refused.
+ */
+export class AdminClient {
+  /** Names the server in errors, without the credentials in its URL. */
+  readonly label: string;
+  readonly #address: AdminAddress;
+  readonly #options: AdminClientOptions;
+  readonly #names: SettingNames;
+
+  constructor(address: AdminAddress, options: AdminClientOptions) {
+    const shown = redactUrls(`${address.url}`);
+    this.label = options.role ? `the ${options.role} at ${shown}` : shown;
+    this.#address = address;
+    this.#options = options;
+    this.#names = options.names ?? OPTION_NAMES;
+  }
+
+  /**
+   * Resolves with any response.
+   *
+   * @param timeoutMs Limits the request and its response, unless `request` has a
+   *   signal. Without it, the server only must not go silent.
+   * @throws {RaftError} `unreachable` if there is no response.
+   */
+  async send(
+    path: string,
+    request?: AdminRequest,
+    timeoutMs?: number,
+  ): Promise<Response> {
+    const { ca, cert, headers: common, key, url } = this.#address;
+    const { signal } = this.#options;
+    if (!URL.canParse(url)) {
+      const message = `Cannot send a request to ${this.label}: it is not a URL`;
+      throw new TypeError(message);
+    }
+    const headers = { ...common, ...request?.headers, connection: "close" };
+    for (const [name, value] of Object.entries(headers)) {
+      checkHeaderValue(`Cannot send a request: the header ${name}`, value);
+    }
+    const options = { signal, ...request, ca, cert, headers, key };
+    try {
+      const sending = sendRequest(url + path, options, timeoutMs);
+      return await within(sending, timeoutMs ? Infinity : IDLE_MS);
+    } catch (error) {
+      signal?.throwIfAborted();
+      throw isLocalError(error) ? error : this.#unreachable(error);
+    }
+  }
+
+  /**
+   * Returns the JSON body of a response.
+   *
+   * @throws The result of `toError`, or `unreachable` if the connection breaks.
+   */
+  async read<T>(response: Response, schema: z.core.$ZodType<T>): Promise<T> {
+    const { ok, status } = response;
+    const body = await within(response.text(), IDLE_MS).catch((cause) => {
+      throw this.#broken(cause, `the server responded with ${status}, but `);
+    });
+    const parsed = z.safeParse(schema, parseOrNull(body));
+    if (ok && parsed.success) return parsed.data;
+    throw this.#options.toError(this.describe(status, body));
+  }
+
+  /** Yields a body's bytes, and fails if its connection breaks or goes silent. */
+  async *stream(
+    body: ReadableStream<Uint8Array>,
+    progress?: (bytes: number) => void,
+  ): AsyncGenerator<Uint8Array, void, undefined> {
+    const { signal } = this.#options;
+    const reader = body.getReader();
+    // On Deno, an aborted request does not always end a read of its body.
+    const cancel = () => reader.cancel().catch(() => {});
+    signal?.addEventListener("abort", cancel);
+    if (signal?.aborted === true) cancel();
+    let done = 0;
+    try {
+      for (;;) {
+        const next = await within(reader.read(), IDLE_MS).catch((cause) => {
+          throw this.#broken(cause);
+        });
+        signal?.throwIfAborted();
+        if (next.done) return;
+        done += next.value.length;
+        progress?.(done);
+        yield next.value;
+      }
+    } finally {
+      signal?.removeEventListener("abort", cancel);
+      cancel();
+    }
+  }
+
+  /** Tells a member's error from the response of something else, such as a proxy. */
+  describe(status: number, body: string): FailedResponse {
+    const error = parseMemberError(body);
+    if (error !== undefined) {
+      const { code, data, message } = error;
+      const text = data === undefined
+        ? message
+        : `${message}; data: ${JSON.stringify(data)}`;
+      const advice = adviseOnCode(code, this.#names);
+      return { status, body, error, text, advice, message: text + advice };
+    }
+    const text = body.replace(/<[^<>]*>/g, " ").replace(/\s+/g, " ").trim()
+      .slice(0, MAX_EXCERPT_LENGTH);
+    const hint = proxyHint(this.#address.url);
+    const advice =
+      `; check ${this.#names.url} and its path, such as /admin${hint}`;
+    const message =
+      `Cannot use the response of ${this.label}: it has status ${status} and the text "${text}", so it does not seem to come from a member${advice}`;
+    return { status, body, error, text, advice, message };
+  }
+
+  #unreachable(error: unknown): RaftError {
+    const url = `${this.#address.url}`;
+    // The URL may contain credentials, and runtimes quote it in their errors
+    // and in the errors' causes.
+    const inner = unwrapFetchError(error);
+    const cause = redactUrls(url) === url
+      ? inner
+      : redactUrls(messageOf(inner));
+    const reason = explainFetchError(cause, url, this.#names) + proxyHint(url);
+    const action = `Cannot reach ${this.label}`;
+    return actionError("unreachable", action, reason, { cause });
+  }
+
+  #broken(cause: unknown, preface = ""): RaftError {
+    const action = `Cannot read the response of ${this.label}`;
+    const reason = `${preface}the connection broke: ${messageOf(cause)}`;
+    return actionError("unreachable", action, reason, { cause });
+  }
+}
+
+/** Does the same as `fetchWithCa`, but loads its large module only if needed. */
+async function sendRequest(
+  url: string,
+  options: FetchWithCaOptions,
+  timeoutMs: number | undefined,
+): Promise<Response> {
+  const { body = null, ca, cert, headers = {}, key, method = "GET" } = options;
+  const tls = (ca ?? cert ?? key) === undefined
+    ? undefined
+    : await import("./fetch_with_ca.ts");
+  // Start the timeout only after the module has loaded.
+  const { signal = timeoutMs ? AbortSignal.timeout(timeoutMs) : undefined } =
+    options;
+  if (tls) return await tls.fetchWithCa(url, { ...options, signal });
+  const init = { body, headers, method, signal: signal ?? null };
+  return await fetch(url, { ...init, redirect: "manual", ...bypassProxy(url) });
+}
