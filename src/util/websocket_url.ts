@@ -8,7 +8,7 @@
  * Wildcard addresses, which peers cannot dial. URL parsers normalize other
  * spellings, such as `0`, to these.
  */
-export const WILDCARDS: readonly string[] = ["0.0.0.0", "[::]", "[::ffff:0:0]"];
+const WILDCARDS: readonly string[] = ["0.0.0.0", "[::]", "[::ffff:0:0]"];
 
 /** Returns true if the host of a URL or of `HOST:PORT` is a wildcard. */
 export function hasWildcardHost(address: string): boolean {

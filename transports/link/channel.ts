@@ -6,7 +6,7 @@
  */
 import type { CredentialStatus } from "../../src/contracts/transport.ts";
 import { isUtf8Text } from "../../src/util/utf8_text.ts";
-import { WILDCARDS } from "../../src/util/websocket_url.ts";
+import { hasWildcardHost } from "../../src/util/websocket_url.ts";
 import { brandClass } from "../../src/util/brand.ts";
 import { redactUrls } from "../../src/util/redact.ts";
 
@@ -226,10 +226,7 @@ export function parseAddress(address: string): HostPort {
  */
 export function checkPeerAddress(address: string): void {
   const { port } = parseAddress(address);
-  const url = `http://${address}`;
-  // `URL.parse` does not exist in the first releases of Node 20.
-  const host = URL.canParse(url) ? new URL(url).hostname : "";
-  if (port > 0 && isUtf8Text(address) && !WILDCARDS.includes(host)) return;
+  if (port > 0 && isUtf8Text(address) && !hasWildcardHost(address)) return;
   throw new RangeError(
     `Cannot use the address "${address}": it must be a "host:port" that other hosts can reach`,
   );

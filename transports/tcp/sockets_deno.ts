@@ -116,9 +116,6 @@ class DenoChannel implements ByteChannel {
   #buffer = new Uint8Array(FIRST_READ_BYTES);
   /** True if the last read has filled the buffer. */
   #isFull = false;
-  #destroyed = false;
-  /** Rejects the latest write. Has no effect if it has settled. */
-  #failWrite: (error: Error) => void = () => {};
 
   constructor(connection: Deno.TcpConn) {
     this.#connection = connection;
@@ -141,14 +138,7 @@ class DenoChannel implements ByteChannel {
     return count === null ? null : this.#buffer.subarray(0, count);
   }
 
-  write(bytes: Uint8Array): Promise<void> {
-    return new Promise((resolve, reject) => {
-      this.#failWrite = reject;
-      this.#writeAll(bytes).then(resolve, reject);
-    });
-  }
-
-  async #writeAll(bytes: Uint8Array): Promise<void> {
+  async write(bytes: Uint8Array): Promise<void> {
     let at = await this.#connection.write(bytes);
     while (at < bytes.length) {
       at += await this.#connection.write(bytes.subarray(at));
@@ -165,10 +155,6 @@ class DenoChannel implements ByteChannel {
   }
 
   destroy(): void {
-    if (this.#destroyed) return;
-    this.#destroyed = true;
     closeQuietly(this.#connection);
-    // Before Deno 2.9.5, `close` does not settle a pending write.
-    this.#failWrite(new Error("Cannot use a connection: it was destroyed"));
   }
 }
