@@ -51,7 +51,7 @@ import {
  */
 interface FollowedQuery {
   readonly call: SentCall;
-  /** The characters that the query uses of `MAX_SHARED_LENGTH`. */
+  /** Its length in the request, which counts toward `MAX_SHARED_LENGTH`. */
   readonly length: number;
   digest?: string | undefined;
   result?: Result;

@@ -26,18 +26,17 @@ export interface WalStorageOptions {
   /**
    * Size of a full segment in bytes, at least 256. Segments are preallocated,
    * and the first few are smaller, as are those of a log with small writes.
-   * Each begins with a checkpoint of about 500
-   * bytes per group, so choose larger segments for more than 10,000 groups.
+   * Each begins with a checkpoint of about 500 bytes per group, so choose larger
+   * segments for more than 10,000 groups.
    *
    * @default {64 MiB}
    */
   readonly segmentBytes?: number | undefined;
   /**
-   * When a write resolves.
+   * How durable a write is when it resolves.
    *
-   * - `"fdatasync"`: after the frame was written and flushed. The write
-   *   survives a power loss.
-   * - `"none"`: after the frame was written. The write survives a crash of the
+   * - `"fdatasync"`: it has been flushed to the disk, and survives a power loss.
+   * - `"none"`: it has reached the operating system, and survives a crash of the
    *   process, but not of the server. After a power loss, acknowledged writes
    *   may be missing, or the log may be corrupt. Do not use it for data that
    *   matters.

@@ -39,7 +39,7 @@ const RECOVERY_MS = 5_000;
 /** The period in which this member leads in one term. */
 interface Leadership {
   readonly term: Term;
-  /** Aborts the pending proposals when the leadership ends or one times out. */
+  /** Aborts all pending proposals if one of them times out, or leadership is lost. */
   end: AbortController;
   /** Digests of the commands in flight. */
   readonly proposed: Set<number>;
