@@ -7,7 +7,7 @@
 import type { GroupId } from "../core/types.ts";
 import { LocalGroup } from "../host/local_group.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
-import { LocalHost } from "../host/raft_host.ts";
+import { LocalHost } from "../host/local_host.ts";
 import { isObject } from "../util/is_object.ts";
 import type { Entries } from "./list/view.ts";
 import type { MoveSteps } from "./moves.ts";

@@ -17,7 +17,7 @@ import { GroupDirectory } from "./group_directory.ts";
 import { LocalGroup } from "./local_group.ts";
 import type { WaitOptions } from "./options.ts";
 import type { AnyGroup } from "./raft_group.ts";
-import { LocalHost } from "./raft_host.ts";
+import { LocalHost } from "./local_host.ts";
 
 /** Runs work when Raft can spare the time. */
 export type HostBudget = Pick<TurnBudget, "run">;

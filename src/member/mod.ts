@@ -46,7 +46,7 @@ import type { MemberAddress, MemberId } from "../core/types.ts";
 import { numberedByAddress, witnessesIn } from "../host/initial_members.ts";
 import type { DnsMembers, ListedMember } from "../host/options.ts";
 import type { GroupFor } from "../host/raft_group.ts";
-import type { HostUse } from "../host/raft_host.ts";
+import type { HostUse } from "../host/local_host.ts";
 import { resolveMembers } from "../host/settings.ts";
 import type { RestoreAtStart } from "../recovery/restore/restore_at_start.ts";
 import { isRecord } from "../util/is_object.ts";

@@ -10,7 +10,7 @@ import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import { keepGuard } from "../host/initial_members.ts";
 import type { GroupOptions, RaftHostOptions } from "../host/options.ts";
 import type { GroupFor, GroupHost } from "../host/raft_group.ts";
-import { type HostUse, LocalHost } from "../host/raft_host.ts";
+import { type HostUse, LocalHost } from "../host/local_host.ts";
 import {
   type CheckedGroupOptions,
   checkWitness,

@@ -10,7 +10,7 @@ import { RaftError } from "../contracts/errors.ts";
 import { systemClock } from "../util/clock.ts";
 import { Log, type LogSink } from "../util/log.ts";
 import { logStop } from "../host/reports/event_log.ts";
-import type { DestroyOptions } from "../host/raft_host.ts";
+import type { DestroyOptions } from "../host/options.ts";
 import type { HostEvent, HostStatus } from "../contracts/status.ts";
 import type {
   Envelope,

@@ -9,8 +9,8 @@ import type { GroupId } from "../core/types.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { internalsOf } from "../contracts/machine_internals.ts";
 import { systemClock } from "../util/clock.ts";
-import type { GroupOptions } from "../host/options.ts";
-import { type DestroyOptions, LocalHost } from "../host/raft_host.ts";
+import type { DestroyOptions, GroupOptions } from "../host/options.ts";
+import { LocalHost } from "../host/local_host.ts";
 import {
   type CheckedGroupOptions,
   checkMachine,

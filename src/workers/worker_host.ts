@@ -16,9 +16,8 @@ import { systemClock } from "../util/clock.ts";
 import { LOG, Log, toLogSink } from "../util/log.ts";
 import { Outbox } from "../host/engine/outbox.ts";
 import { EventStream } from "../host/reports/event_stream.ts";
-import type { RaftHostOptions } from "../host/options.ts";
+import type { DestroyOptions, RaftHostOptions } from "../host/options.ts";
 import type { AnyGroup, GroupOf } from "../host/raft_group.ts";
-import type { DestroyOptions } from "../host/raft_host.ts";
 import {
   checkGroupId,
   GROUP_OPTIONS,

@@ -14,7 +14,7 @@ import {
 } from "../../contracts/errors.ts";
 import { refuseUndefined } from "../../contracts/named_calls.ts";
 import type { WaitOptions } from "../../host/options.ts";
-import type { LocalHost } from "../../host/raft_host.ts";
+import type { LocalHost } from "../../host/local_host.ts";
 import type { Session } from "../../host/writes/session.ts";
 import type {
   KvCommand,

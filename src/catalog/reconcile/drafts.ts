@@ -7,7 +7,7 @@
 import type { GroupId } from "../../core/types.ts";
 import type { LocalGroup } from "../../host/local_group.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
-import type { LocalHost } from "../../host/raft_host.ts";
+import type { LocalHost } from "../../host/local_host.ts";
 import type { KvCommand } from "../../machines/kv/types.ts";
 import { noop } from "../../util/tasks.ts";
 import { cancellation, promotion } from "../list/changes.ts";

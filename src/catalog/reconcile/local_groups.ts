@@ -17,7 +17,7 @@ import { GUARDED_BOOTSTRAP } from "../../host/initial_members.ts";
 import type { LocalGroup } from "../../host/local_group.ts";
 import { ANY_RESERVED_KEY } from "../../machines/kv/key_order.ts";
 import type { WaitOptions } from "../../host/options.ts";
-import type { LocalHost } from "../../host/raft_host.ts";
+import type { LocalHost } from "../../host/local_host.ts";
 import type { KvMachine } from "../../machines/kv/machine.ts";
 import type { KvCommand } from "../../machines/kv/types.ts";
 import { untilAborted } from "../../util/aborts.ts";

@@ -7,7 +7,7 @@ import { isRaftError } from "../../contracts/errors.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import type { MemberId } from "../../core/types.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
-import type { LocalHost } from "../../host/raft_host.ts";
+import type { LocalHost } from "../../host/local_host.ts";
 import { CATALOG_GROUP, type CatalogEntry } from "../list/entries.ts";
 
 /** Asks a host whether its latest start of a group has failed or is overdue. */

@@ -12,7 +12,7 @@ import { isRaftError, type RaftError } from "../../contracts/errors.ts";
 import type { GroupStatus } from "../../contracts/status.ts";
 import type { MemberAddress } from "../../core/types.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
-import type { LocalHost } from "../../host/raft_host.ts";
+import type { LocalHost } from "../../host/local_host.ts";
 import { sleep } from "../../util/timers.ts";
 import {
   type CatalogEntry,

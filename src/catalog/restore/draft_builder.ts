@@ -11,7 +11,7 @@ import { RaftError } from "../../contracts/errors.ts";
 import { internalsOf, RESERVE } from "../../contracts/machine_internals.ts";
 import type { GroupStatus, MemberStatus } from "../../contracts/status.ts";
 import { EMPTY_CONF, type GroupId, type Term } from "../../core/types.ts";
-import type { LocalHost } from "../../host/raft_host.ts";
+import type { LocalHost } from "../../host/local_host.ts";
 import { KvMachine } from "../../machines/kv/machine.ts";
 import {
   countSkipped,

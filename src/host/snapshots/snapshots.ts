@@ -319,7 +319,7 @@ export class Snapshots {
  * @throws {RaftError} `corrupt` if the storage cannot return the snapshot that
  * `stored` describes.
  */
-export async function restoreGroup(
+export async function restoreMachine(
   runner: MemberContext["runner"],
   storage: Pick<Storage, "read" | "snapshotReader">,
   stored: StoredGroup,

@@ -6,7 +6,7 @@ import { adminApp, scheduleBackups } from "@balsa/raft/admin";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import type { Hono } from "hono";
 import type { GroupBody } from "../../../src/admin/schemas.ts";
-import { LocalHost } from "../../../src/host/raft_host.ts";
+import { LocalHost } from "../../../src/host/local_host.ts";
 import {
   assertRefused,
   call,

@@ -251,8 +251,8 @@ const upwardImports: readonly string[] = [
  */
 const layers: Readonly<Record<string, readonly (readonly string[])[]>> = {
   "src/host/": [
-    ["access.ts", "raft_host.ts"],
-    ["autopilot.ts", "local_group.ts", "startup/"],
+    ["access.ts", "local_host.ts", "raft_host.ts"],
+    ["autopilot.ts", "host_groups.ts", "local_group.ts", "startup/"],
     ["raft_group.ts"],
     ["member/"],
     ["health/"],
@@ -331,7 +331,8 @@ const openHostNames: Readonly<Record<string, readonly string[]>> = {
   "feed/feed.ts": ["FeedEntry"],
   "feed/watch.ts": ["toFeedItems"],
   "health/status.ts": ["isJoining"],
-  "raft_host.ts": ["HostUse", "RaftHost"],
+  "local_host.ts": ["HostUse"],
+  "raft_host.ts": ["RaftHost"],
   "snapshots/backup.ts": ["combineBackups", "GroupBackup"],
   "startup/discovery/protocol.ts": ["PROBE", "PROBED"],
   "writes/proposal_errors.ts": ["withOutcome"],
@@ -680,7 +681,7 @@ describe("A program", () => {
   it("loads no built-in storage or transport if it imports member and supplies its own", () => {
     const imports = graph.imports.filter(({ isDynamic }) => !isDynamic);
     const loaded = [...loadedBy({ ...graph, imports }, "src/member/mod.ts")];
-    assert(loaded.includes("src/host/raft_host.ts"));
+    assert(loaded.includes("src/host/local_host.ts"));
     const parts = /^node:|^storage\/|^transports\//;
     assertEquals(loaded.filter((name) => parts.test(name)), []);
   });

@@ -9,7 +9,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import { isRaftError } from "../../../src/contracts/errors.ts";
-import type { LocalHost } from "../../../src/host/raft_host.ts";
+import type { LocalHost } from "../../../src/host/local_host.ts";
 import { createDatabase } from "../../../src/sqlite/database.ts";
 import { SqliteMachine } from "../../../src/sqlite/machine.ts";
 import { type Database, SqlError } from "../../../src/sqlite/mod.ts";

@@ -14,7 +14,7 @@ import {
   followList,
   toPage,
 } from "../../../src/catalog/reconcile/witness_list.ts";
-import { LocalHost } from "../../../src/host/raft_host.ts";
+import { LocalHost } from "../../../src/host/local_host.ts";
 import { type Hosts, withHosts } from "../../support/catalog/hosts.ts";
 
 /** A list, and a witness that fetches it after each call of `sync`. */

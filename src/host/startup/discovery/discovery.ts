@@ -7,7 +7,6 @@ import { parseWith } from "../../../codec/parse.ts";
 import type { GroupId } from "../../../core/types.ts";
 import { RaftError } from "../../../contracts/errors.ts";
 import { newestConf, type StoredGroup } from "../../../contracts/storage.ts";
-import type { HostEngine } from "../../engine/host_engine.ts";
 import type { Member } from "../../member/member.ts";
 import type { FirstOptions, StartSettings } from "../../options.ts";
 import { GROUP_ID } from "../../settings.ts";
@@ -23,8 +22,7 @@ import { Search, type SearchOptions } from "./search.ts";
 const WATCH_MS = 2_000;
 
 export interface DiscoveryOptions
-  extends Pick<SearchOptions, "address" | "transport"> {
-  readonly engine: HostEngine;
+  extends Pick<SearchOptions, "address" | "engine"> {
   /** Returns this host's member of a group, unless it has stopped. */
   readonly memberOf: (group: GroupId) => Member | undefined;
 }

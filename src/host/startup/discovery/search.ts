@@ -8,7 +8,6 @@ import { parseWith } from "../../../codec/parse.ts";
 import type { GroupId } from "../../../core/types.ts";
 import { MAX_MEMBERS } from "../../../core/validate_change.ts";
 import { messageOf } from "../../../contracts/errors.ts";
-import type { Transport } from "../../../contracts/transport.ts";
 import { unlessAborted } from "../../../util/aborts.ts";
 import { noop } from "../../../util/tasks.ts";
 import { sleep } from "../../../util/timers.ts";
@@ -37,7 +36,6 @@ const LONGEST_PAUSE_MS = 1_000;
 
 export interface SearchOptions {
   readonly engine: HostEngine;
-  readonly transport: Pick<Transport, "resolve">;
   /** The address of this host. */
   readonly address: string;
   readonly group: GroupId;
@@ -162,7 +160,7 @@ export class Search {
     readonly addresses: readonly string[];
     readonly obstacle: string | undefined;
   }> {
-    const { seeds, transport } = this.#options;
+    const { engine: { transport }, seeds } = this.#options;
     if (!("dns" in seeds)) {
       const addresses = seeds.map(({ address }) => address);
       return { addresses, obstacle: this.#obstacle(addresses) };
@@ -222,7 +220,7 @@ export class Search {
    * the quorum forever.
    */
   async #findAlias({ members }: FoundMember): Promise<string | undefined> {
-    const { address: own, transport } = this.#options;
+    const { address: own, engine: { transport } } = this.#options;
     if (members.some(({ address }) => address === own)) return undefined;
     const hosts = await Promise.all(
       members.map(({ address }) => transport.resolve?.(address).catch(noop)),

@@ -146,7 +146,7 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/recovery/mistakes_test.ts"],
     patches: [{
       find:
-        `await this.#discovery.requireOnlyCluster(settings, stored, hasRun);`,
+        `await host.discovery.requireOnlyCluster(settings, stored, hasRun);`,
       replace: ``,
     }],
   },
@@ -156,7 +156,7 @@ export const RECOVERY_BUGS: readonly Mutant[] = [
     what: "data that was restored on the wrong server starts there",
     tests: ["tests/integration/recovery/mistakes_test.ts"],
     patches: [{
-      find: `if (!hasRun && address !== this.address) {`,
+      find: `if (!hasRun && address !== host.address) {`,
       replace: `if (address === undefined) {`,
     }],
   },

@@ -15,7 +15,7 @@ import type { StopReason } from "../../../../src/contracts/status.ts";
 import type { Storage } from "../../../../src/contracts/storage.ts";
 import { RawNode } from "../../../../src/core/raw_node.ts";
 import { SHARED_LIMITS } from "../../../../src/simulator/world/host.ts";
-import { LocalHost } from "../../../../src/host/raft_host.ts";
+import { LocalHost } from "../../../../src/host/local_host.ts";
 import { parseHostOptions } from "../../../../src/host/settings.ts";
 import { MachineRunner } from "../../../../src/rsm/machine_runner.ts";
 import { MarkCounter } from "../../../../src/simulator/base/marks.ts";

@@ -10,7 +10,7 @@ import type { MemberId } from "../../../../src/core/types.ts";
 import { unusedId } from "../../../../src/host/membership/admission.ts";
 import { LocalGroup } from "../../../../src/host/local_group.ts";
 import type { AnyGroup } from "../../../../src/host/raft_group.ts";
-import type { LocalHost } from "../../../../src/host/raft_host.ts";
+import type { LocalHost } from "../../../../src/host/local_host.ts";
 import type { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import { linksOf } from "../../../../src/simulator/platform/network.ts";
 import { RegisterMachine } from "../workloads/registers.ts";

@@ -7,7 +7,7 @@
  */
 import { isRaftError } from "../../../../src/contracts/errors.ts";
 import type { RaftGroup } from "../../../../src/host/raft_group.ts";
-import type { LocalHost } from "../../../../src/host/raft_host.ts";
+import type { LocalHost } from "../../../../src/host/local_host.ts";
 import { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import { fail } from "../../../../src/simulator/base/violation.ts";
 import type { SimOptions } from "../../../../src/simulator/options/options.ts";

@@ -3,7 +3,7 @@ import { assert, assertEquals } from "@std/assert";
 import type { ConfState, Entry, MemberId } from "../../../../src/core/types.ts";
 import { EMPTY_CONF } from "../../../../src/core/types.ts";
 import { RaftHost } from "../../../../src/host/raft_host.ts";
-import { restoreGroup } from "../../../../src/host/snapshots/snapshots.ts";
+import { restoreMachine } from "../../../../src/host/snapshots/snapshots.ts";
 import { MachineRunner } from "../../../../src/rsm/machine_runner.ts";
 import type { Storage } from "../../../../src/contracts/storage.ts";
 import { systemClock } from "../../../../src/util/clock.ts";
@@ -134,7 +134,7 @@ describe("a member with a stored snapshot", () => {
     }));
 });
 
-describe("restoreGroup()", () => {
+describe("restoreMachine()", () => {
   it("lets other work run while it restores a large snapshot", async () => {
     const storage = new MemoryStorage();
     await prepare(storage, confAt(HOME), undefined, "x".repeat(50_000));
@@ -143,7 +143,7 @@ describe("restoreGroup()", () => {
     const clock = systemClock();
     let hasRun = false;
     clock.schedule(() => hasRun = true);
-    await restoreGroup(
+    await restoreMachine(
       new MachineRunner(new Journal()),
       storage,
       stored,

@@ -24,7 +24,7 @@ import type {
 import type { GroupId, MemberId } from "../../../../../src/core/types.ts";
 import type { MembershipChange } from "../../../../../src/host/membership/membership_change.ts";
 import type { AnyGroup } from "../../../../../src/host/raft_group.ts";
-import type { LocalHost } from "../../../../../src/host/raft_host.ts";
+import type { LocalHost } from "../../../../../src/host/local_host.ts";
 import { KvMachine } from "../../../../../src/machines/kv/machine.ts";
 import type { SimRandom } from "../../../../../src/simulator/base/prng.ts";
 import { Violation } from "../../../../../src/simulator/base/violation.ts";

@@ -5,7 +5,7 @@
  * @module
  */
 import { isRaftError } from "../../../../../src/contracts/errors.ts";
-import type { LocalHost } from "../../../../../src/host/raft_host.ts";
+import type { LocalHost } from "../../../../../src/host/local_host.ts";
 import type { ClientFor } from "../../../../../src/rpc/client.ts";
 import { createHttpClient } from "../../../../../src/rpc/http_client.ts";
 import { RpcServer } from "../../../../../src/rpc/server.ts";
