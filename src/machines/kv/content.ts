@@ -1,11 +1,12 @@
 /**
- * The keys and leases of the key-value machine, and range reads.
+ * The keys and leases of the key-value machine, and reads of its keys.
  *
  * @module
  */
 import { toItem } from "./answers.ts";
 import {
   fromSortKey,
+  prefixRange,
   type SortRange,
   toSortKey,
   toSortRange,
@@ -18,6 +19,8 @@ import {
   type KvGetQuery,
   type KvItem,
   type KvLeaseId,
+  type KvList,
+  type KvListAnswer,
   type KvQuery,
   type KvRangeAnswer,
   type KvRangeQuery,
@@ -27,6 +30,8 @@ import {
 import type { StoredValue } from "../tree/records.ts";
 import { Waiters } from "./waiters.ts";
 
+const DEFAULT_LIST_LIMIT = 100;
+const DEFAULT_LIST_BYTES = 1024 * 1024;
 /** Approximate memory that a lease needs without its keys. */
 const LEASE_BYTES = 512;
 const NO_VALUE = new Uint8Array();
@@ -41,6 +46,8 @@ export class Content {
   isFull = false;
   /** See `KvIdentify`. 0 means none. */
   id = 0;
+  /** This member's `shareValues`, see `InternalKvOptions`. Not replicated. */
+  sharesValues = false;
 
   constructor(
     store: RevisionStore = new RevisionStore(),
@@ -122,20 +129,42 @@ export class Content {
     return { type: reason, oldest, revision: newest };
   }
 
-  get({ key, revision }: KvGetQuery, isShared: boolean): KvGetAnswer {
+  get({ key, revision }: KvGetQuery): KvGetAnswer {
     const sortKey = toSortKey(key);
     const stored = revision === undefined
       ? this.store.get(sortKey)
       : this.store.getAt(sortKey, revision);
-    const item = stored === undefined ? null : toItem(key, stored, isShared);
+    const item = stored ? toItem(key, stored, this.sharesValues) : null;
     return { type: "get", item };
   }
 
+  /** Reads a page of keys at a revision that is available. */
+  list(query: KvList): KvListAnswer {
+    const { revision = this.store.revision } = query;
+    const limit = query.limit ?? DEFAULT_LIST_LIMIT;
+    const { from, to } = prefixRange(query.prefix ?? "");
+    const after = toSortKey(query.after ?? "");
+    const range = { from: after < from ? from : `${after}\0`, to };
+    let bytesLeft = query.maxBytes ?? DEFAULT_LIST_BYTES;
+    const items: KvItem[] = [];
+    for (const [sortKey, stored] of this.entries(range, revision)) {
+      const key = fromSortKey(sortKey);
+      bytesLeft -= sortKey.length + stored.length;
+      if (items.length > 0 && (items.length === limit || bytesLeft < 0)) {
+        const next = items.at(-1)?.key ?? null;
+        return { type: "list", items, next, revision };
+      }
+      items.push(toItem(key, stored, this.sharesValues));
+    }
+    return { type: "list", items, next: null, revision };
+  }
+
   /** Reads a range at a revision that is available. */
-  range(query: Omit<KvRangeQuery, "type">, isShared: boolean): KvRangeAnswer {
+  range(query: Omit<KvRangeQuery, "type">): KvRangeAnswer {
     const { keysOnly = false, limit = Infinity, revision } = query;
     const range = toSortRange(query);
     const { store } = this;
+    const isShared = this.sharesValues || keysOnly;
     const isPast = revision !== undefined && revision !== store.latest;
     const items: KvItem[] = [];
     let count = 0;
@@ -145,7 +174,7 @@ export class Content {
       : this.entries(range, revision);
     for (const [sortKey, stored] of entries) {
       if (count < limit) {
-        const item = toItem(fromSortKey(sortKey), stored, isShared || keysOnly);
+        const item = toItem(fromSortKey(sortKey), stored, isShared);
         items.push(keysOnly ? { ...item, value: NO_VALUE } : item);
       } else if (!isPast) {
         // Count the other current keys without visiting them.

@@ -25,11 +25,7 @@ interface TxnBranch {
  * Executes a transaction. If it is refused, changes nothing and returns the
  * reason.
  */
-export function runTxn(
-  content: Content,
-  txn: KvTxn,
-  shareValues: boolean,
-): KvSingleResult {
+export function runTxn(content: Content, txn: KvTxn): KvSingleResult {
   const reading = new Reading(content, txn);
   const branch = choose(reading, txn);
   const steps = flatten(branch);
@@ -44,7 +40,7 @@ export function runTxn(
   if (refusal !== undefined) return refusal;
   reading.add(steps);
   if (reading.isTooLarge) return { type: "tooLarge", bytes: reading.bytes };
-  return run(content, branch, shareValues);
+  return run(content, branch);
 }
 
 /** Checks all conditions before the first operation. */
@@ -89,24 +85,14 @@ function checkWrite(
   return content.isFull ? { type: "full" } : content.leaseRefusal([step]);
 }
 
-function run(
-  content: Content,
-  { steps, succeeded }: TxnBranch,
-  shareValues: boolean,
-): KvTxnResult {
+function run(content: Content, { steps, succeeded }: TxnBranch): KvTxnResult {
   const results = steps.map((step) =>
-    step.type === "branch"
-      ? run(content, step, shareValues)
-      : operate(content, step, shareValues)
+    step.type === "branch" ? run(content, step) : operate(content, step)
   );
   return { type: "txn", revision: content.store.latest, succeeded, results };
 }
 
-function operate(
-  content: Content,
-  step: KvStep,
-  shareValues: boolean,
-): KvOperationResult {
+function operate(content: Content, step: KvStep): KvOperationResult {
   const { store } = content;
   const sortKey = toSortKey(step.key);
   switch (step.type) {
@@ -125,14 +111,14 @@ function operate(
       const found = [...content.entries(toSortRange(step))];
       for (const [key] of found) content.remove(key);
       const removed = found.map(([key, stored]) =>
-        toItem(fromSortKey(key), stored, shareValues)
+        toItem(fromSortKey(key), stored, content.sharesValues)
       );
       return { type: "deleteRange", revision: store.latest, removed };
     }
     case "get":
-      return content.get(step, shareValues);
+      return content.get(step);
     case "range":
-      return content.range(step, shareValues);
+      return content.range(step);
     default:
       throw unknownType("operation", step satisfies never);
   }
