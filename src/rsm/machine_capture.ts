@@ -5,12 +5,11 @@
  * @module
  */
 import type { LogIndex } from "../core/types.ts";
-import { describeFound } from "../util/describe_value.ts";
 import { frameChunks } from "../codec/snapshot_frames.ts";
 import type { SnapshotSource } from "../contracts/state_machine.ts";
 import { isObject } from "../util/is_object.ts";
 import { isInstance } from "../util/realm.ts";
-import { machineFailed } from "./outcomes.ts";
+import { badReturn, machineFailed } from "./outcomes.ts";
 
 /**
  * Captures `machine`, which has applied the log up to `index`. The returned
@@ -34,11 +33,7 @@ export function captureMachine(
   const captured = guarded(() => {
     const source: unknown = machine.snapshot();
     if (isSnapshotSource(source)) return source;
-    throw new TypeError(
-      `The machine returned ${
-        describeFound(source)
-      } as its snapshot, expected an object with the method chunks`,
-    );
+    throw badReturn("snapshot", source, "an object with the method chunks");
   });
   return {
     async *chunks(): AsyncGenerator<Uint8Array, void, undefined> {

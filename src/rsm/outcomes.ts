@@ -172,11 +172,7 @@ export function collectOutcomes<R>(
 ): ApplyOutcome<R>[] {
   // A machine in plain JavaScript may return anything.
   if (!Array.isArray(results)) {
-    throw new TypeError(
-      `The machine returned ${
-        describeFound(results)
-      }, expected an array with one result for each command`,
-    );
+    throw badReturn("apply", results, "an array with one result per command");
   }
   if (results.length !== commandCount) {
     throw new Error(
@@ -284,6 +280,16 @@ function encodeResult(result: unknown): Uint8Array | null {
   } catch {
     return null;
   }
+}
+
+/** Returns the error for a machine whose `method` has returned `found`. */
+export function badReturn(
+  method: string,
+  found: unknown,
+  expected: string,
+): TypeError {
+  const what = `${describeFound(found)} from ${method}`;
+  return new TypeError(`The machine returned ${what}, expected ${expected}`);
 }
 
 export function queryFailed(cause: unknown): RaftError {

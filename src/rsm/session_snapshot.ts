@@ -288,7 +288,5 @@ function parse<T>(schema: z.ZodMiniType<T>, content: readonly unknown[]): T {
 }
 
 function corrupt(what: string, cause?: unknown): RaftError {
-  return new RaftError("corrupt", `${ACTION}: ${what}`, {
-    cause,
-  });
+  return new RaftError("corrupt", `${ACTION}: ${what}`, { cause });
 }
