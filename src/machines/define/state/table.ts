@@ -282,7 +282,7 @@ export class Table<
       hasMissingPart(range)
     ) {
       throw new TypeError(
-        "Cannot delete a range: an option or a part of a key is missing. Check the input, or leave the option out",
+        "Cannot delete a range: a value is missing (an option is undefined, or a bound contains undefined or null). Pass the value, or omit the option",
       );
     }
     return selection.delete();

@@ -272,7 +272,7 @@ describe("a machine that forks", () => {
       await assertRejects(
         () => world.restart(1, new NumberedJournal()),
         RaftError,
-        "written by a machine from a class",
+        "written by a machine class",
       );
     }));
 
@@ -283,6 +283,6 @@ describe("a machine that forks", () => {
       const forking = await world.restart(1, new NumberedJournal());
       const { code, message } = await world.value(forking.closed);
       assertEquals(code, "unsupportedFormat");
-      assertStringIncludes(message, "written by a machine from a class");
+      assertStringIncludes(message, "written by a machine class");
     }));
 });
