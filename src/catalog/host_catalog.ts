@@ -10,13 +10,13 @@ import type { AnyGroup } from "../host/raft_group.ts";
 import { LocalHost } from "../host/local_host.ts";
 import { isObject } from "../util/is_object.ts";
 import type { Entries } from "./list/view.ts";
-import type { MoveSteps } from "./moves.ts";
+import type { Moves } from "./moves.ts";
 import type { Catalog } from "./types.ts";
 
 /** The value of `LocalHost.catalog`. */
 export interface HostCatalog {
   readonly catalog: Catalog<AnyGroup>;
-  readonly moves: MoveSteps;
+  readonly moves: Moves;
   readonly groups: {
     readonly entries: Entries;
     /**

@@ -32,7 +32,7 @@
  *
  * @module
  */
-export { startCatalog } from "./catalog.ts";
+export { startCatalog } from "./start.ts";
 export type {
   Catalog,
   CatalogChangeOptions,

@@ -11,30 +11,40 @@
  */
 import * as z from "zod/mini";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
-import { internalsOf } from "../contracts/machine_internals.ts";
 import { LOST_PLAN } from "../host/health/problems.ts";
-import type { AnyGroup } from "../host/raft_group.ts";
+import type { LocalGroup } from "../host/local_group.ts";
 import { noop } from "../util/tasks.ts";
 import {
   type CallSteps,
   type CatalogWait,
-  groupExists,
   runStep,
+  toError,
 } from "./calls/call_steps.ts";
-import { checkRoom } from "./restore/draft_builder.ts";
-import { beginMove, cancelMove, decision, finishMove } from "./list/changes.ts";
+import {
+  ARRIVAL,
+  decideAdmission,
+  decideBegin,
+  decideCancel,
+  decideFinish,
+  describeArrival,
+  findMoving,
+  isDestination,
+  type OwnCluster,
+} from "./decisions/moves.ts";
+import { refuse } from "./decisions/step.ts";
+import { decision } from "./list/changes.ts";
 import {
   type ActiveEntry,
   type CatalogEntry,
-  draftOf,
   groupOf,
   MOVE_PLAN,
   moveOf,
   type MovePlan,
 } from "./list/entries.ts";
 import type { LocalGroups } from "./reconcile/local_groups.ts";
-import { describePending, describeUnclaimed } from "./list/pending.ts";
-import type { GroupRestoreOptions } from "./restore/group_restore.ts";
+import { checkRoom } from "./restore/draft_builder.ts";
+import type { GroupRestoreOptions } from "./restore/group_backup.ts";
+import { restoreNamedGroup } from "./restore/group_restore.ts";
 
 /** Asks a host which version of a name's machine it runs. */
 export const RELEASE = "balsa.catalog.release";
@@ -56,22 +66,6 @@ const NAME_STATE = z.object({
   /** True if the name's entry is older than a recovery of this cluster. */
   isRecovered: z.optional(z.boolean()),
 });
-const ARRIVAL = z.object({
-  deployment: z.string(),
-  clusterId: z.optional(z.int()),
-  /**
-   * `unknown` means that this is the wrong cluster, that a recovery has lost the
-   * decision, or that the group has been deleted since it arrived.
-   */
-  verdict: z.enum(["awaited", "restoring", "arrived", "refused", "unknown"]),
-  hasName: z.boolean(),
-  /** True if the name has got a group from a backup, which may be the moving one. */
-  hasCopy: z.boolean(),
-  /** The mover of the previous release requires this field. */
-  isRecovered: z.boolean(),
-  /** The deployment to which this one has moved the name, or is moving it. */
-  movedTo: z.optional(z.string()),
-});
 
 /** The input and the output of each step. */
 export const MOVE_STEPS = {
@@ -89,45 +83,25 @@ export type MoveStep = keyof typeof MOVE_STEPS;
 export type StepInput<S extends MoveStep> = z.infer<(typeof MOVE_STEPS)[S][0]>;
 export type StepOutput<S extends MoveStep> = z.infer<(typeof MOVE_STEPS)[S][1]>;
 
-/** A host's side of the protocol. */
-export type MoveSteps =
-  & {
-    [S in MoveStep]: (
-      name: string,
-      input: StepInput<S>,
-    ) => Promise<StepOutput<S>>;
-  }
-  & {
-    readonly deployment: string;
-    /** Like `Catalog.create`, but accepts the option `move`. */
-    readonly create: (
-      name: string,
-      options: GroupRestoreOptions,
-    ) => Promise<AnyGroup>;
-  };
+type MoveSteps = {
+  [S in MoveStep]: (
+    name: string,
+    input: StepInput<S>,
+  ) => Promise<StepOutput<S>>;
+};
 
-interface CatalogCalls extends Pick<MoveSteps, "create"> {
-  /** Validates a name, and returns the deadline of a step. */
-  readonly beginCall: (name: string) => CatalogWait;
-}
-
+/** A host's side of the protocol. `decisions/moves.ts` has its rules. */
 export class Moves implements MoveSteps {
-  readonly #calls: CatalogCalls;
   readonly #groups: LocalGroups;
   readonly #steps: CallSteps;
 
-  constructor(
-    groups: LocalGroups,
-    steps: CallSteps,
-    calls: CatalogCalls,
-  ) {
-    this.#calls = calls;
-    this.#groups = groups;
+  constructor(steps: CallSteps) {
+    this.#groups = steps.groups;
     this.#steps = steps;
   }
 
   /** Fails if the name has a group that cannot serve, and no move is under way. */
-  async describe(name: string): Promise<StepOutput<"describe">> {
+  async describe(name: string, _: null): Promise<StepOutput<"describe">> {
     const wait = await this.#catchUp(name);
     const entry = this.#findEntry(name);
     const isServed = entry?.stage === "active" && !entry.move;
@@ -135,11 +109,10 @@ export class Moves implements MoveSteps {
     const { fenced, stateBytes, versions } = member?.status() ?? {};
     const plan = moveOf(this.#findEntry(name));
     if (fenced && plan === undefined && entry === this.#findEntry(name)) {
-      throw refusal(wait, LOST_PLAN);
+      throw conflict(wait, LOST_PLAN);
     }
     return {
-      deployment: this.deployment,
-      clusterId: this.#clusterId,
+      ...this.#cluster,
       plan,
       movedTo: this.#groups.entries.movedTo(name),
       isRecovered: entry && this.#groups.entries.predatesRecovery(entry),
@@ -159,22 +132,13 @@ export class Moves implements MoveSteps {
     { bytes, version }: StepInput<"admit">,
   ): Promise<null> {
     const wait = await this.#catchUp(name);
-    const { entries, options } = this.#groups;
-    const unclaimed = entries.unclaimed().find(({ owner }) => owner === name);
-    const entry = this.#findEntry(name) ?? unclaimed;
-    if (entry !== undefined) {
-      const hint = entry === unclaimed
-        ? describeUnclaimed(unclaimed)
-        : describePending(this.#findEntry(draftOf(name)) ?? entry);
-      const advice = hint ??
-        "If a recovery of the source has revived a group that had moved, delete the source's copy. If the destination's group is obsolete, delete that one and try again. Otherwise, choose another destination";
-      throw groupExists(wait, ` in the destination. ${advice}`);
-    }
+    await this.#steps.run(wait, decideAdmission, name);
+    const { options } = this.#groups;
     const { catalog, host, machine } = options;
     if (machine.isFull || bytes > host.freeBytes) {
       const what = machine.isFull ? "catalog" : "disk";
-      const message = `${wait.action}: the destination's ${what} is too full`;
-      throw new RaftError("storeFull", message, { outcome: "notAppended" });
+      const reason = `the destination's ${what} is too full`;
+      throw toError(wait, refuse("storeFull", reason));
     }
     const voters = catalog.status().members.filter((one) =>
       one.role === "voter"
@@ -197,123 +161,69 @@ export class Moves implements MoveSteps {
     return null;
   }
 
-  async create(name: string, options: GroupRestoreOptions): Promise<AnyGroup> {
+  /** Restores the backup of a move's fenced group. */
+  async receive(
+    name: string,
+    move: MovePlan,
+    options: GroupRestoreOptions,
+  ): Promise<LocalGroup> {
     // A recovery may have lost this cluster's refusal of the plan.
-    if (options.move && !this.#isDestination(options.move)) {
-      throw refusal(this.#calls.beginCall(name), "this is not its destination");
+    if (!isDestination(this.#cluster, move)) {
+      const wait = this.#steps.begin("move", name);
+      throw conflict(wait, "this is not its destination");
     }
-    return await this.#calls.create(name, options);
-  }
-
-  /** See `RELEASE`. */
-  releaseFor(name: string): number {
-    const machine = this.#groups.options.newMachine(name, 0);
-    const versions = internalsOf(machine).effects?.versions();
-    return versions?.own ?? machine.commandVersion ?? 1;
+    const all = { ...options, timers: "keep" } as const;
+    const purpose = { kind: "arrival", move } as const;
+    return await restoreNamedGroup(this.#steps, name, all, purpose);
   }
 
   async inspect(name: string, plan: MovePlan): Promise<StepOutput<"inspect">> {
     const wait = await this.#catchUp(name);
-    const verdict = this.#findVerdict(name, plan);
-    const entry = this.#findEntry(name);
     const { entries } = this.#groups;
-    const hasName = entry?.stage === "active";
+    const arrival = describeArrival(entries, name, plan, this.#cluster);
+    const entry = this.#findEntry(name);
     // A recovery may have kept the entry and lost the data. The source would then
     // delete the only copy.
-    if (hasName && verdict === "arrived") await this.#confirm(entry, wait);
-    // A group that is leaving under this plan is the source's, or a backup of it.
-    const isSource = moveOf(entry)?.id === plan.id;
-    const onward = hasName && !entry.isCanceled && !isSource
-      ? entry.move
-      : undefined;
-    // Recoveries can revive two opposite moves. If each had to wait for the deletion
-    // of the other's group, neither could be canceled.
-    const isLeaving = hasName && onward && entries.predatesRecovery(entry);
-    return {
-      deployment: this.deployment,
-      clusterId: this.#clusterId,
-      verdict,
-      hasName: hasName && !isLeaving,
-      hasCopy: hasName && entry.isRestored === true && !isSource ||
-        entries.hasMovedSince(name, plan),
-      movedTo: onward?.to ?? entries.movedTo(name),
-      isRecovered: entries.predatesRecovery({ revision: 0 }),
-    };
+    if (entry?.stage === "active" && arrival.verdict === "arrived") {
+      await this.#confirm(entry, wait);
+    }
+    return arrival;
   }
 
   /** Refuses a plan for good, unless its group has been accepted. */
   async decide(name: string, plan: MovePlan): Promise<StepOutput<"decide">> {
     const wait = await this.#catchUp(name);
-    if (this.#isDestination(plan)) {
+    if (isDestination(this.#cluster, plan)) {
       await this.#steps.transact(decision(plan, null), wait);
     }
     return await this.inspect(name, plan);
   }
 
-  #findVerdict(name: string, plan: MovePlan): StepOutput<"inspect">["verdict"] {
-    const { entries } = this.#groups;
-    const group = entries.arrivalOf(plan);
-    const draft = groupOf(this.#findEntry(draftOf(name)));
-    if (group === null) return "refused";
-    if (group === undefined) {
-      if (!this.#isDestination(plan)) return "unknown";
-      return draft === undefined ? "awaited" : "restoring";
-    }
-    if (group === draft) return "restoring";
-    const [entry, fate] = [this.#findEntry(name), entries.fateOf(group)];
-    const isServed = entry?.stage === "active" && entry.group === group;
-    return isServed || fate === "replaced" || fate === "moved"
-      ? "arrived"
-      : "unknown";
-  }
-
   // The source.
 
-  /** Records a plan, or returns the one that another mover recorded first. */
   async begin(name: string, plan: MovePlan): Promise<MovePlan> {
-    const wait = await this.#catchUp(name);
-    const entry = this.#findEntry(name);
-    if (
-      entry?.stage === "active" && entry.group === plan.group && !entry.move
-    ) {
-      const command = beginMove(entry, plan);
-      const { succeeded } = await this.#steps
-        .transact(command, { ...wait, outcome: "unknown" });
-      if (succeeded) return plan;
-    }
-    const other = moveOf(this.#findEntry(name));
-    if (other !== undefined) return other;
-    throw refusal(wait, "another call is restoring, deleting or moving it");
+    const wait = { ...await this.#catchUp(name), outcome: "unknown" } as const;
+    return await this.#steps.run(wait, decideBegin, name, plan);
   }
 
   async fence(name: string, plan: MovePlan): Promise<null> {
     const wait = await this.#catchUp(name);
-    const entry = this.#findMoving(name, plan);
-    if (entry === undefined) throw refusal(wait, "its move has ended");
+    const entry = findMoving(this.#groups.entries, name, plan);
+    if (entry === undefined) throw conflict(wait, "its move has ended");
     const member = await this.#untilStarted(entry, wait);
     await runStep(wait, member.fence("move", this.#steps.remaining(wait)));
     return null;
   }
 
-  /** `plan.to` is the destination's current name, which a recovery may have changed. */
   async finish(name: string, plan: MovePlan): Promise<null> {
     const wait = await this.#catchUp(name);
-    const entry = this.#findMoving(name, plan);
-    if (entry) await this.#steps.transact(finishMove(entry, plan.to), wait);
-    if (this.#groups.entries.fateOf(plan.group) === "moved") return null;
-    throw refusal(
-      wait,
-      `"${plan.to}" serves it, but the source has canceled the move by force, or has lost it in a recovery. Both clusters may accept writes, so delete the group in one of them`,
-    );
+    return await this.#steps.run(wait, decideFinish, name, plan);
   }
 
-  /** Marks the move as canceled. The hosts then revive the group: see `revivals.ts`. */
+  /** Marks the move as canceled. `revivals.ts` then makes its group serve again. */
   async cancel(name: string, plan: MovePlan): Promise<null> {
     const wait = await this.#catchUp(name);
-    const entry = this.#findMoving(name, plan);
-    if (entry) await this.#steps.transact(cancelMove(entry), wait);
-    if (this.#groups.entries.fateOf(plan.group) !== "moved") return null;
-    throw refusal(wait, "another call has finished the move");
+    return await this.#steps.run(wait, decideCancel, name, plan);
   }
 
   // Both.
@@ -322,30 +232,19 @@ export class Moves implements MoveSteps {
     return this.#groups.options.host.deployment;
   }
 
-  get #clusterId(): number {
-    return this.#groups.options.catalog.status().conf.clusterId;
-  }
-
-  #isDestination({ clusterId, to }: MovePlan): boolean {
-    return to === this.deployment && clusterId === this.#clusterId;
+  get #cluster(): OwnCluster {
+    const { clusterId } = this.#groups.options.catalog.status().conf;
+    return { deployment: this.deployment, clusterId };
   }
 
   #findEntry(name: string): CatalogEntry | undefined {
     return this.#groups.entries.all.get(name);
   }
 
-  #findMoving(name: string, { id }: MovePlan): ActiveEntry | undefined {
-    const entry = this.#findEntry(name);
-    const isOwn = entry?.stage === "active" && entry.move?.id === id;
-    return isOwn && !entry.isCanceled ? entry : undefined;
-  }
-
   async #catchUp(name: string): Promise<CatalogWait> {
-    const wait = {
-      ...this.#calls.beginCall(name),
-      outcome: "notAppended",
-    } as const;
-    await runStep(wait, this.#groups.catchUp(this.#steps.remaining(wait)));
+    const limits = this.#steps.begin("move", name);
+    const wait = { ...limits, outcome: "notAppended" } as const;
+    await this.#steps.catchUp(wait);
     return wait;
   }
 
@@ -358,11 +257,11 @@ export class Moves implements MoveSteps {
     );
     const member = find();
     if (member !== undefined) return member;
-    throw refusal(wait, "another call has deleted, replaced or moved it");
+    throw conflict(wait, "another call has deleted, replaced or moved it");
   }
 
   /** Returns the member once its group has shown a quorum, even if it is fenced. */
-  async #confirm(entry: ActiveEntry, wait: CatalogWait): Promise<AnyGroup> {
+  async #confirm(entry: ActiveEntry, wait: CatalogWait): Promise<LocalGroup> {
     const member = await this.#untilStarted(entry, wait);
     const barrier = member.barrier(this.#steps.remaining(wait));
     await runStep(wait, barrier).catch((error) => {
@@ -372,7 +271,6 @@ export class Moves implements MoveSteps {
   }
 }
 
-function refusal({ action }: CatalogWait, reason: string): RaftError {
-  const options = { outcome: "notAppended" } as const;
-  return new RaftError("conflict", `${action}: ${reason}`, options);
+function conflict(wait: CatalogWait, reason: string): RaftError {
+  return toError(wait, refuse("conflict", reason));
 }

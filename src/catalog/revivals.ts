@@ -6,40 +6,33 @@
  * @module
  */
 import { sleep } from "../util/timers.ts";
-import { type ActiveEntry, draftOf } from "./list/entries.ts";
-import type { MoveSteps } from "./moves.ts";
-import type { LocalGroups } from "./reconcile/local_groups.ts";
+import type { CallSteps } from "./calls/call_steps.ts";
+import { findRevival } from "./decisions/moves.ts";
+import type { CatalogEntry } from "./list/entries.ts";
+import { restoreNamedGroup } from "./restore/group_restore.ts";
 
 const RETRY_MS = 1_000;
 
 /** Revives the group of each canceled move that the reconciliation finds. */
-export async function runRevivals(
-  groups: LocalGroups,
-  create: MoveSteps["create"],
-): Promise<void> {
+export async function runRevivals(steps: CallSteps): Promise<void> {
   const reviving = new Set<string>();
   for (;;) {
-    for (const entry of await groups.nextPending()) {
-      const { name } = entry;
-      if (entry.stage !== "active" || reviving.has(name)) continue;
-      reviving.add(name);
-      void revive(groups, create, entry).then(() => reviving.delete(name));
+    for (const entry of await steps.groups.nextPending()) {
+      if (reviving.has(entry.name)) continue;
+      reviving.add(entry.name);
+      void revive(steps, entry).then(() => reviving.delete(entry.name));
     }
   }
 }
 
-async function revive(
-  groups: LocalGroups,
-  create: MoveSteps["create"],
-  entry: ActiveEntry,
-): Promise<void> {
-  const { isCanceled, move, name } = entry;
+async function revive(steps: CallSteps, entry: CatalogEntry): Promise<void> {
+  const [{ groups }, { name }] = [steps, entry];
   const member = groups.findMember(entry);
-  if (!isCanceled || !member?.status().fenced) return;
-  if (groups.entries.all.has(draftOf(name))) return;
+  const move = findRevival(groups.entries, entry);
+  if (!move || !member?.status().fenced) return;
   try {
-    const backup = await member.backup();
-    await create(name, { backup, move, replace: true, timers: "keep" });
+    const options = { backup: await member.backup(), timers: "keep" } as const;
+    await restoreNamedGroup(steps, name, options, { kind: "revival", move });
   } catch (error) {
     const isOngoing = () => groups.entries.all.get(name) === entry;
     if (isOngoing()) groups.reportFailure("unfence", name, error, isOngoing);

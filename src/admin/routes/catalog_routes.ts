@@ -6,11 +6,7 @@
 import type { OpenAPIHono } from "@hono/zod-openapi";
 import * as z from "zod";
 import { MOVE_PLAN } from "../../catalog/list/entries.ts";
-import {
-  MOVE_STEPS,
-  type MoveStep,
-  type MoveSteps,
-} from "../../catalog/moves.ts";
+import { MOVE_STEPS, type Moves, type MoveStep } from "../../catalog/moves.ts";
 import type { Catalog } from "../../catalog/types.ts";
 import { isRaftError } from "../../contracts/errors.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
@@ -143,23 +139,16 @@ export function addRestoreRoutes(app: OpenAPIHono, parts: Parts): void {
     const action = `${verb} group ${JSON.stringify(name)}`;
     await requireQuorum(catalog.member, action, settings.timeoutMs);
     const timeoutMs = RESTORE_MS + Math.ceil(bytes / MIN_BYTES_PER_MS);
-    const options = {
-      ...move ? { move, timers: "keep" } as const : given,
-      ...keyOption(c.req.valid("header")),
-      timeoutMs,
-    };
-    const upload = uploads.begin(
-      bytes,
-      (backup, signal) =>
-        audit(
-          c,
-          view.get(),
-          action,
-          () =>
-            requireMoves(view).create(name, { ...options, backup, signal })
-              .then(({ group }) => group, refuseBackup),
-        ),
-    );
+    const common = { ...keyOption(c.req.valid("header")), timeoutMs };
+    const upload = uploads.begin(bytes, (backup, signal) => {
+      const options = { ...common, backup, signal };
+      const restore = () =>
+        (move
+          ? requireMoves(view).receive(name, move, options)
+          : catalog.create(name, { ...given, ...options }))
+          .then(({ group }) => group, refuseBackup);
+      return audit(c, view.get(), action, restore);
+    });
     return c.json(upload, 200);
   });
   app.openapi({
@@ -229,9 +218,9 @@ function requireCatalog(view: HostView): Catalog<AnyGroup> {
   throw new HttpError(409, "noCatalog", message);
 }
 
-function requireMoves(view: HostView): MoveSteps {
+function requireMoves(view: HostView): Moves {
   requireCatalog(view);
-  return view.moves as MoveSteps;
+  return view.moves as Moves;
 }
 
 /** Rethrows an error of `Catalog.create` with its HTTP status. */

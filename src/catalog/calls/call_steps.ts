@@ -1,9 +1,16 @@
 /**
- * The steps that the catalog's calls share: committing a change to the list, and
- * waiting for a condition, both within the deadline of the whole call.
+ * Performs the steps of the catalog's calls: commits changes to the list, and waits
+ * for the hosts, all within the deadline of the whole call.
  *
  * @module
  */
+import * as z from "zod/mini";
+import { IDEMPOTENCY_KEY } from "../../codec/idempotency_key.ts";
+import {
+  type CallShape,
+  checkOptions,
+  parseOptions,
+} from "../../codec/options.ts";
 import {
   actionError,
   actionOf,
@@ -13,28 +20,44 @@ import {
   withAction,
 } from "../../contracts/errors.ts";
 import { refuseUndefined } from "../../contracts/named_calls.ts";
+import type { MemberStatus } from "../../contracts/status.ts";
+import { WAIT_OPTIONS } from "../../host/calls/call_options.ts";
 import type { WaitOptions } from "../../host/options.ts";
 import type { LocalHost } from "../../host/local_host.ts";
+import { NAME } from "../../host/settings.ts";
 import type { Session } from "../../host/writes/session.ts";
-import type {
-  KvCommand,
-  KvResult,
-  KvTxn,
-  KvTxnResult,
-} from "../../machines/kv/types.ts";
+import type { KvCommand, KvResult, KvTxn } from "../../machines/kv/types.ts";
+import { noop } from "../../util/tasks.ts";
 import { sleep } from "../../util/timers.ts";
-import type { QueuedCall } from "./change_queue.ts";
+import {
+  type CallRefusal,
+  type CallState,
+  type CallStep,
+  type Commit,
+  refuse,
+  waitWhile,
+} from "../decisions/step.ts";
 import { once } from "../list/changes.ts";
-import type {
-  CatalogEntry,
-  CatalogReceipt,
-  KeyedCall,
+import {
+  type CatalogReceipt,
+  DRAFT_PREFIX,
+  type KeyedCall,
 } from "../list/entries.ts";
-import type { Entries } from "../list/view.ts";
-import { describeMove } from "../list/pending.ts";
+import type { LocalGroups } from "../reconcile/local_groups.ts";
 import type { CatalogChangeOptions } from "../types.ts";
+import { ChangeQueue, type QueuedCall } from "./change_queue.ts";
 
-export const POLL_MS = 25;
+/** Asks a host for the latest list revision that it has reconciled for a name. */
+export const FOLLOWED = "balsa.catalog.followed";
+/** How long a host may take to respond before it counts as down. */
+const RESPONSE_MS = 1_000;
+const POLL_MS = 25;
+
+const NAMED = z.object({ name: NAME });
+export const CHANGE_OPTIONS = {
+  ...WAIT_OPTIONS,
+  idempotencyKey: IDEMPOTENCY_KEY,
+};
 
 /** Follows the action of a call that has timed out. */
 const IN_TIME = " in time";
@@ -45,24 +68,99 @@ export interface CatalogWait extends QueuedCall {
   readonly outcome?: "notAppended" | "unknown";
 }
 
-interface FollowedList {
-  readonly entries: Entries;
-  readonly ended: AbortSignal;
-}
-
 export class CallSteps {
+  readonly groups: LocalGroups;
+  readonly queue: ChangeQueue;
   readonly #host: LocalHost;
-  readonly #groups: FollowedList;
   readonly #session: Session<KvCommand, KvResult>;
+  readonly #timeoutMs: number;
 
-  constructor(
-    host: LocalHost,
-    groups: FollowedList,
-    session: Session<KvCommand, KvResult>,
-  ) {
+  /** @param timeoutMs The default timeout of a call. */
+  constructor(groups: LocalGroups, timeoutMs: number) {
+    const { catalog, host } = groups.options;
+    this.groups = groups;
+    const countHosts = () => catalog.status().members.length;
+    this.queue = new ChangeQueue(host.clock, countHosts);
     this.#host = host;
-    this.#groups = groups;
-    this.#session = session;
+    this.#session = catalog.session();
+    this.#timeoutMs = timeoutMs;
+  }
+
+  /** Validates a call's arguments and computes its deadline. */
+  begin(
+    verb: string,
+    name: string,
+    options: WaitOptions = {},
+    shape: CallShape<WaitOptions> = WAIT_OPTIONS,
+    defaultMs = this.#timeoutMs,
+  ): CatalogWait {
+    parseOptions(`Cannot ${verb} a group`, NAMED, { name });
+    const action = `Cannot ${verb} group ${JSON.stringify(name)}`;
+    checkOptions(action, options, shape);
+    if (name.startsWith(DRAFT_PREFIX)) {
+      throw new RangeError(`${action}: a name must not begin with U+0000`);
+    }
+    return { action, ...this.resolveLimits(options, defaultMs) };
+  }
+
+  resolveLimits(
+    { signal, timeoutMs }: WaitOptions,
+    defaultMs = this.#timeoutMs,
+  ): Omit<CatalogWait, "action"> {
+    const now = this.#host.clock.now();
+    return { signal, deadline: now + (timeoutMs ?? defaultMs) };
+  }
+
+  /** Performs the steps of a decision, which gets `facts` after the call's state. */
+  async run<T, Facts extends unknown[]>(
+    wait: CatalogWait,
+    decide: (state: CallState, ...facts: Facts) => CallStep<T>,
+    ...facts: Facts
+  ): Promise<T> {
+    const { clock } = this.#host;
+    const { ended, entries: list } = this.groups;
+    let committed: Commit | undefined;
+    let confirmed: number | undefined;
+    for (;;) {
+      wait.signal?.throwIfAborted();
+      const isLate = clock.now() >= wait.deadline;
+      const step = decide({ list, committed, confirmed, isLate }, ...facts);
+      switch (step.type) {
+        case "done":
+          return step.result;
+        case "refuse":
+          throw toError(wait, step);
+        case "commit":
+          committed = await this.transact(step.change, wait);
+          break;
+        case "confirm": {
+          const { name, revision } = step.entry;
+          await this.untilFollowed(name, revision, wait, { needsAll: true });
+          confirmed = revision;
+          break;
+        }
+        case "wait":
+          if (ended.aborted) throw stopped(wait);
+          if (isLate) throw timedOut(wait, step.reason);
+          await sleep(POLL_MS, { clock, signal: wait.signal });
+      }
+    }
+  }
+
+  /**
+   * Polls until `findObstacle`, which describes what the call still waits for,
+   * returns `null`.
+   */
+  until(
+    wait: CatalogWait,
+    findObstacle: (state: CallState) => string | null,
+  ): Promise<null> {
+    return this.run(wait, (state) => waitWhile(findObstacle(state)));
+  }
+
+  /** Waits until the list contains all acknowledged changes. */
+  catchUp(wait: CatalogWait): Promise<void> {
+    return runStep(wait, this.groups.catchUp(this.remaining(wait)));
   }
 
   /** Returns the options for one step of a call. */
@@ -75,14 +173,13 @@ export class CallSteps {
   async change(
     call: string,
     change: KvTxn,
-    { wait, options }: { wait: CatalogWait; options: CatalogChangeOptions },
-  ): Promise<Pick<KvTxnResult, "revision" | "succeeded">> {
+    wait: CatalogWait,
+    options: CatalogChangeOptions,
+  ): Promise<Commit> {
     const keyed = this.identify(call, options);
-    if (keyed === undefined) {
-      return await this.propose(change, wait) as KvTxnResult;
-    }
-    const expired = this.#groups.entries.expiredReceipts(keyed.now);
-    await this.propose(once(keyed, change, expired), wait);
+    if (keyed === undefined) return await this.#propose(change, wait);
+    const expired = this.groups.entries.expiredReceipts(keyed.now);
+    await this.#propose(once(keyed, change, expired), wait);
     const receipt = this.findReceipt(keyed, wait);
     if (!receipt) throw new Error("Cannot find the receipt of a change");
     return receipt;
@@ -103,96 +200,90 @@ export class CallSteps {
     keyed: KeyedCall,
     wait: CatalogWait,
   ): CatalogReceipt | undefined {
-    const receipt = this.#groups.entries.receiptOf(keyed);
+    const receipt = this.groups.entries.receiptOf(keyed);
     if (receipt === undefined || receipt.call === keyed.call) return receipt;
     const reason = "its idempotency key was already used for another call";
-    throw callRefused(wait, "keyReused", reason);
+    throw toError(wait, refuse("keyReused", reason));
   }
 
-  /**
-   * Proposes a transaction. The cast is safe, because the catalog's
-   * transactions read nothing, and so have no other kind of result.
-   */
-  async transact(command: KvTxn, wait: CatalogWait): Promise<KvTxnResult> {
-    return await runStep(wait, this.propose(command, wait)) as KvTxnResult;
+  /** Proposes a change. Its errors name the call. */
+  transact(change: KvCommand, wait: CatalogWait): Promise<Commit> {
+    return runStep(wait, this.#propose(change, wait));
   }
 
-  async propose(command: KvCommand, wait: CatalogWait): Promise<KvResult> {
+  /** The cast is safe, because every change to the list is a transaction. */
+  async #propose(change: KvCommand, wait: CatalogWait): Promise<Commit> {
     try {
       const options = this.remaining(wait);
-      return (await this.#session.propose(command, options)).result;
+      return (await this.#session.propose(change, options)).result as Commit;
     } catch (error) {
       if (!isRaftError(error, "storeFull")) throw error;
     }
     const reason = `the catalog is full in "${this.#host.deployment}"`;
-    throw callRefused(wait, "storeFull", reason);
+    throw toError(wait, refuse("storeFull", reason));
   }
 
   /**
-   * Polls until `findObstacle`, which describes what the call still waits for,
-   * returns `null`.
+   * Waits until all responsive hosts have reconciled a revision for one name, or
+   * until the deadline. With `needsAll`, fails unless every host has done so.
    */
-  async until(
-    { action, deadline, outcome, signal }: CatalogWait,
-    findObstacle: (isLate: boolean) => string | null,
+  async untilFollowed(
+    name: string,
+    revision: number,
+    wait: CatalogWait,
+    { needsAll = false } = {},
   ): Promise<void> {
     const { clock } = this.#host;
-    for (;;) {
-      signal?.throwIfAborted();
-      const isLate = clock.now() >= deadline;
-      const reason = findObstacle(isLate);
-      if (reason === null) return;
-      if (this.#groups.ended.aborted) {
-        const reason = "the catalog has stopped";
-        throw actionError("stopped", action, reason, { outcome });
+    const hosts = this.groups.options.catalog.status().members
+      .filter(({ role }) => role !== "witness");
+    const states = new Map<MemberStatus, "behind" | "done" | "silent">();
+    const end = new AbortController();
+    const { signal } = end;
+    const limits = { signal, timeoutMs: RESPONSE_MS };
+    // Poll hosts independently, so that a dead one does not delay the others.
+    const poll = async (host: MemberStatus) => {
+      while (!signal.aborted) {
+        const followed = await this.#host
+          .request(host.address, FOLLOWED, name, limits).catch(noop);
+        if (typeof followed === "number" && followed >= revision) {
+          states.set(host, "done");
+          return;
+        }
+        states.set(host, followed === undefined ? "silent" : "behind");
+        await sleep(POLL_MS, { clock, signal });
       }
-      if (isLate) {
-        const sequel = outcome === "notAppended"
-          ? ""
-          : ". The hosts continue in the background";
-        const late = action + IN_TIME;
-        throw actionError("timeout", late, reason + sequel, { outcome });
+    };
+    for (const host of hosts) void poll(host);
+    await this.until(wait, ({ isLate }) => {
+      const unconfirmed = hosts.find((host) => states.get(host) !== "done");
+      if (needsAll && unconfirmed !== undefined) {
+        return `member ${unconfirmed.id} has not confirmed the deletion. Start or remove this member, and retry the call`;
       }
-      await sleep(POLL_MS, { clock, signal });
-    }
+      const isBehind = hosts.some((host) =>
+        (states.get(host) ?? "behind") === "behind"
+      );
+      return isBehind && !isLate ? "a host is behind" : null;
+    }).finally(() => end.abort());
   }
 }
 
-/** Creates the error for a call that has had no effect. */
-export function callRefused(
+function stopped({ action, outcome }: CatalogWait): RaftError {
+  return actionError("stopped", action, "the catalog has stopped", { outcome });
+}
+
+function timedOut({ action, outcome }: CatalogWait, reason: string): RaftError {
+  const sequel = outcome === "notAppended"
+    ? ""
+    : ". The hosts continue in the background";
+  return actionError("timeout", action + IN_TIME, reason + sequel, { outcome });
+}
+
+export function toError(
   { action }: CatalogWait,
-  code: RaftError["code"],
-  reason: string,
+  refusal: CallRefusal,
 ): RaftError {
-  return actionError(code, action, reason, { outcome: "notAppended" });
-}
-
-export function groupExists(wait: CatalogWait, hint = ""): RaftError {
-  return callRefused(wait, "groupExists", `it already exists${hint}`);
-}
-
-/** @throws {RaftError} `groupMoving` if the group is moving. */
-export function refuseMoving(
-  wait: CatalogWait,
-  entry: CatalogEntry | undefined,
-): void {
-  if (entry?.stage !== "active" || !entry.move || entry.isCanceled) return;
-  throw callRefused(wait, "groupMoving", describeMove(entry.name, entry.move));
-}
-
-/** @throws {RaftError} `groupMoved` if a name has moved to another cluster. */
-export function refuseMoved(
-  { action }: CatalogWait,
-  movedTo: string | undefined,
-  hint =
-    ". With the option `force`, both clusters would serve a group with this name",
-): void {
-  if (movedTo === undefined) return;
-  const reason = `it has moved to ${JSON.stringify(movedTo)}${hint}`;
-  throw actionError("groupMoved", action, reason, {
-    movedTo,
-    outcome: "notAppended",
-  });
+  const { code, movedTo, reason } = refusal;
+  return actionError(code, action, reason, { movedTo, outcome: "notAppended" });
 }
 
 /** Rethrows a step's error with the action and outcome of the whole call. */

@@ -10,7 +10,7 @@ import { deriveClusterId } from "../../codec/hash.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import { internalsOf, RESERVE } from "../../contracts/machine_internals.ts";
 import type { GroupStatus, MemberStatus } from "../../contracts/status.ts";
-import { EMPTY_CONF, type GroupId, type Term } from "../../core/types.ts";
+import { EMPTY_CONF, type Term } from "../../core/types.ts";
 import type { LocalHost } from "../../host/local_host.ts";
 import { KvMachine } from "../../machines/kv/machine.ts";
 import {
@@ -25,7 +25,8 @@ import { formatBytes } from "../../util/format_bytes.ts";
 import { noop } from "../../util/tasks.ts";
 import { SILENT_MS } from "../reconcile/bootstrap.ts";
 import { LOADED } from "../reconcile/drafts.ts";
-import { draftOf, type MovePlan } from "../list/entries.ts";
+import { isReplacing, type Restore } from "../decisions/restores.ts";
+import { draftOf } from "../list/entries.ts";
 import { holdsCatalog } from "../list/view.ts";
 import { readNamedGroup } from "./group_backup.ts";
 import type {
@@ -54,17 +55,12 @@ const FAILING_MS = 3_000;
 /** How much longer than other hosts one with an earlier release may take. */
 const EARLIER_RELEASE_MS = 15_000;
 
-/** One call that restores a group. */
-interface DraftRequest
-  extends Pick<CreateGroupOptions, "from" | "replace" | "timers"> {
+/** A restore, and what its call has specified. */
+type DraftRequest = Restore & Pick<CreateGroupOptions, "from" | "timers"> & {
   /** Prefix of the call's error messages. */
   readonly action: string;
-  readonly name: string;
-  readonly group: GroupId;
   readonly deadline: number;
-  /** Set if the backup must be that of this move's fenced group. */
-  readonly move?: MovePlan | undefined;
-}
+};
 
 export class DraftBuilder {
   /** The term in which the draft begins. Set by `load`. */
@@ -96,7 +92,8 @@ export class DraftBuilder {
 
   /** Stores the backup and starts this host's member. */
   async load(backup: AsyncIterable<Uint8Array>): Promise<void> {
-    const { action, from, group, name, replace } = this.#request;
+    const { action, from, group, name } = this.#request;
+    const replace = isReplacing(this.#request);
     const machine = this.#groups.options.newMachine(name, group);
     const { quota } = internalsOf(machine);
     await readNamedGroup(
@@ -160,8 +157,7 @@ export class DraftBuilder {
       (version ?? stored) < stored
     );
     // A canceled move only brings back the state that these hosts already had.
-    const { move, replace } = this.#request;
-    if (outdated !== undefined && !(move && replace)) {
+    if (outdated !== undefined && this.#request.kind !== "revival") {
       throw new RaftError(
         "unsupportedFormat",
         `The backup has version ${stored} of the machine, but member ${outdated.id} runs version ${outdated.version}`,
@@ -251,11 +247,16 @@ export class DraftBuilder {
   ): Promise<void> {
     const { manifest } = reader;
     const { address, clock, memory, storageId } = this.#host;
-    const { action, group, move, name, timers } = this.#request;
+    const request = this.#request;
+    const { action, group, kind, name, timers } = request;
     const { id } = this.#groups.options.catalog;
     checkManifest(manifest);
     const { chunks, section } = await liftFence(reader.chunks(), name);
-    if (move && (section.fence !== "move" || manifest.group !== move.group)) {
+    const isMove = kind === "arrival" || kind === "revival";
+    if (
+      isMove &&
+      (section.fence !== "move" || manifest.group !== request.move.group)
+    ) {
       throw new RangeError(
         `${action}: the backup is not of the group that this move has fenced`,
       );
@@ -311,7 +312,7 @@ export class DraftBuilder {
     { index, term }: BackupReader["manifest"],
     { hasEffects }: SessionSection,
   ): Term {
-    const { action, move, name, replace } = this.#request;
+    const { action, kind, name } = this.#request;
     const old = this.#statusOf(name);
     const known = Math.max(
       term,
@@ -323,7 +324,7 @@ export class DraftBuilder {
     // after the destination had begun to serve.
     const first = Math.max(
       known + SPARE_TERMS + Math.floor(lostEntries / ENTRIES_PER_TERM),
-      move && !replace ? 0 : recoveryTerm(term, this.#host.clock.wallNow()),
+      kind === "arrival" ? 0 : recoveryTerm(term, this.#host.clock.wallNow()),
     );
     const mayOverflow = !hasEffects && term < FIRST_RECOVERY_TERM &&
       !Number.isSafeInteger(

@@ -16,12 +16,21 @@ import { isObject } from "../../util/is_object.ts";
 import { noop } from "../../util/tasks.ts";
 import { CATALOG_GROUP, isPermanent } from "../list/entries.ts";
 import { Entries } from "../list/view.ts";
+import type { CreateGroupOptions } from "../types.ts";
 
 type Backup = GroupBackup | AsyncIterable<Uint8Array>;
 
-export function isBackup(value: unknown): value is Backup {
-  return isObject(value) &&
-    (Symbol.asyncIterator in value || typeof value.chunks === "function");
+/** The options of `Catalog.create` for a restore. */
+export type GroupRestoreOptions = CreateGroupOptions & {
+  readonly backup: Backup;
+};
+
+export function hasBackup(
+  options: CreateGroupOptions,
+): options is GroupRestoreOptions {
+  const backup: unknown = options?.backup;
+  return isObject(backup) &&
+    (Symbol.asyncIterator in backup || typeof backup.chunks === "function");
 }
 
 /**
@@ -95,7 +104,7 @@ export async function readNamedGroup(
     readonly action: string;
     readonly name: string;
     readonly from: string | undefined;
-    readonly replace: boolean | undefined;
+    readonly replace: boolean;
   },
   visit: (reader: BackupReader) => Promise<void>,
 ): Promise<void> {

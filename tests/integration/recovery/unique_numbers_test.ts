@@ -230,11 +230,9 @@ for (const [name, kind] of Object.entries(KINDS)) {
           to: moves.deployment,
         });
         const { term } = group.status();
-        const arrived = await moves.create("b", {
+        const arrived = await moves.receive("b", move.plan, {
           backup: await group.backup(),
           from: "a",
-          move: move.plan,
-          timers: "keep",
         });
         await numbers.check(arrived);
         assert(arrived.status().term < term + 20);

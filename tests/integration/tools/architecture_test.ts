@@ -270,10 +270,12 @@ const layers: Readonly<Record<string, readonly (readonly string[])[]>> = {
     ["limits/", "group_directory.ts"],
   ],
   "src/catalog/": [
+    ["mod.ts", "start.ts"],
     ["*"],
     ["restore/"],
     ["calls/"],
     ["reconcile/"],
+    ["decisions/"],
     ["list/"],
     ["types.ts"],
   ],

@@ -436,10 +436,8 @@ export const MOVES: Sample = {
           idempotencyKey: clone,
         });
         await restored.commands.add(100 * round);
-        await moves.create(`arrived-${round}`, {
+        await moves.receive(`arrived-${round}`, plan, {
           backup: await original.backup(),
-          move: plan,
-          timers: "keep",
         });
         const moved = await catalog.create(`moved-${round}`);
         await (await holdMove(host, `moved-${round}`)).finish();

@@ -63,7 +63,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "–",
     what: "a program gets a deleted group while the host replays old lists",
     patches: [{
-      find: `if (this.#groups.followed === null) return undefined;`,
+      find: `if (groups.followed === null) return undefined;`,
       replace: ``,
     }],
   },
@@ -103,9 +103,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "–",
     what: "a deletion succeeds before the group has committed its fence",
     patches: [{
-      find: `      await this.#untilGone(entry, wait);
-    }`,
-      replace: `    }`,
+      find: `if (ending) await`,
+      replace: `if (ending && isForced) await`,
     }],
   },
   {
@@ -224,7 +223,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "H94",
     what: "`open` does not ask a quorum",
     patches: [{
-      find: `await this.#groups.catchUp(options);`,
+      find: `await groups.catchUp(options);`,
       replace: ``,
     }],
   },

@@ -74,8 +74,8 @@ const BUGS: readonly Bug[] = [
     id: "revival-replaces-its-successor",
     what: "a second host undoes a canceled move again, and discards new writes",
     patches: [{
-      find: `!(replace && groupOf(old) === move.group)`,
-      replace: `!replace`,
+      find: `old === restore.move.group ?`,
+      replace: `old > 0 ?`,
     }],
   },
   {
@@ -83,8 +83,9 @@ const BUGS: readonly Bug[] = [
     what:
       "the wrong cluster refuses a plan, so the source serves a second copy",
     patches: [{
-      find: `return to === this.deployment && clusterId === this.#clusterId;`,
-      replace: `return true;`,
+      find:
+        `plan.to === cluster.deployment && plan.clusterId === cluster.clusterId`,
+      replace: `true`,
     }],
   },
   {

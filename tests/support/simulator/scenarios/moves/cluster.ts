@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { startCatalog } from "../../../../../src/catalog/catalog.ts";
+import { startCatalog } from "../../../../../src/catalog/mod.ts";
 import {
   groupOf,
   ISSUED_ABOVE,

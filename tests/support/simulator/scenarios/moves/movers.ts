@@ -242,12 +242,10 @@ export class Movers {
     await send(
       to,
       (_, server) =>
-        present(to.viewOf(server).moves).create(name, {
+        present(to.viewOf(server).moves).receive(name, move, {
           backup: this.#jobs.stream(chunks, to, server),
-          move,
           signal,
           timeoutMs: RESTORE_MS,
-          timers: "keep",
         }).catch((error) => {
           // The admin app responds with a 400.
           if (!isInstance(error, RangeError)) throw error;
