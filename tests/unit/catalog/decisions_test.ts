@@ -240,6 +240,14 @@ describe("a move", () => {
     });
   });
 
+  it("follows the plan that overtakes its own", () => {
+    const { model, plan } = listWith("active");
+    const overtaken = model.perform(decideBegin, "a", { ...plan, id: "other" });
+    overtaken.next();
+    trace(model.perform(decideBegin, "a", plan));
+    assertEquals(overtaken.next().value, { type: "done", result: plan });
+  });
+
   it("does not begin while its name is being restored", () => {
     const { model, plan } = listWith("active");
     trace(model.perform(decideDraft, { ...NEW, kind: "replace" }, 1));
