@@ -162,7 +162,7 @@ async function openReader(call: Invocation): Promise<TableReader> {
     };
   }
   const { openBackup } = await import(
-    "../admin/routes/tables/backup_source.ts"
+    "../admin/routes/tables/open_backup.ts"
   );
   const { readPage } = await import("../admin/routes/tables/pages.ts");
   const fail = (error: unknown) => {

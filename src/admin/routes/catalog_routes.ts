@@ -22,7 +22,7 @@ import {
   returns,
   route,
   writeHeaders,
-} from "../http/middleware.ts";
+} from "../http/route.ts";
 import { HttpError, requireQuorum } from "../http_error.ts";
 import { MAX_PART_BYTES, uploadSchema } from "../schemas.ts";
 import { Uploads } from "../backups/uploads.ts";

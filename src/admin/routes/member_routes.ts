@@ -26,7 +26,7 @@ import {
   returns,
   route,
   streams,
-} from "../http/middleware.ts";
+} from "../http/route.ts";
 import { describeMember, type Operations } from "../cluster/operations.ts";
 import type { AdminSettings } from "../options.ts";
 import type { BodyReader } from "../../http/body_reader.ts";

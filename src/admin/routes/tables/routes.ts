@@ -41,7 +41,7 @@ import {
   returns,
   route,
   writeHeaders,
-} from "../../http/middleware.ts";
+} from "../../http/route.ts";
 import { HttpError, requireQuorum } from "../../http_error.ts";
 import { parseOrRefuse, readPage, type TableSource } from "./pages.ts";
 import {

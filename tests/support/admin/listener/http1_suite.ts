@@ -13,10 +13,7 @@ import type { HttpServer } from "../../../../src/admin/http/listener/listen.ts";
 import { admitBy } from "../../../../src/admin/http/bodies.ts";
 import { BodyReader } from "../../../../src/http/body_reader.ts";
 import { systemClock } from "../../../../src/util/clock.ts";
-import {
-  readText,
-  respondToError,
-} from "../../../../src/admin/http/middleware.ts";
+import { readText, respondToError } from "../../../../src/admin/http/route.ts";
 import { HttpError } from "../../../../src/admin/http_error.ts";
 import { exchange, RawClient, type RawTarget } from "../../raw_client.ts";
 

@@ -1,5 +1,6 @@
 /**
- * Access control, validation and error responses for all admin routes.
+ * The pieces from which every admin route is defined: `route()` or `post()` for
+ * its access control, the descriptions of its bodies, and its error responses.
  *
  * @module
  */
