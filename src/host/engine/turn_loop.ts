@@ -180,40 +180,23 @@ export class TurnLoop {
     this.#inbox = [];
     for (const { sender, envelopes } of frames) {
       for (const envelope of envelopes) {
-        if (!isForMember(envelope)) {
-          this.#host.requests.receive(sender.address, envelope);
-          continue;
-        }
-        const member = this.#members.get(envelope.group);
-        if (member === undefined) {
-          const { group, message } = envelope;
-          this.#host.events.ignored(
-            sender,
-            group,
-            message.from,
-            "unknownGroup",
-          );
-        } else this.#receive(member, sender, envelope, now);
+        if (isForMember(envelope)) this.#receive(sender, envelope, now);
+        else this.#host.requests.receive(sender.address, envelope);
       }
     }
   }
 
-  #receive(
-    member: Participant,
-    sender: Sender,
-    envelope: Envelope<Message>,
-    now: number,
-  ): void {
+  #receive(sender: Sender, envelope: Envelope<Message>, now: number): void {
+    const { events } = this.#host;
+    const { group, message } = envelope;
+    const member = this.#members.get(group);
+    if (member === undefined) {
+      return events.ignored(sender, group, message.from, "unknownGroup");
+    }
     try {
       const ignored = member.receive(sender, envelope, now);
-      if (ignored !== null) {
-        this.#host.events.ignored(
-          sender,
-          member.group,
-          envelope.message.from,
-          ignored,
-        );
-      } else this.#mark(member);
+      if (ignored === null) this.#mark(member);
+      else events.ignored(sender, group, message.from, ignored);
     } catch (error) {
       member.fail(error);
     }

@@ -176,7 +176,7 @@ export function checkOwner(
   stored: StoredGroup,
   host: {
     readonly address: string;
-    readonly storageId: string | null;
+    readonly storageId: string;
     readonly moved: boolean;
   },
 ): void {

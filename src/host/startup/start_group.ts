@@ -136,10 +136,9 @@ async function checkRecovered(
   settings: StartSettings,
   stored: StoredGroup,
 ): Promise<boolean> {
+  const { isRecovered } = host.groups.tombstones;
   // A recovery never writes an empty group, so an empty one was added later.
-  if (!host.groups.tombstones.isRecovered || stored.lastIndex === 0) {
-    return false;
-  }
+  if (!isRecovered || stored.lastIndex === 0) return false;
   const hasRun = await hasRunSinceRecovery(host.engine.storage, stored);
   const { address = host.address } = host.options;
   if (!hasRun && address !== host.address) {
