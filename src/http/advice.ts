@@ -33,7 +33,7 @@ const NO_HTTP =
   /closed|reset|hang up|invalid HTTP|expected HTTP|Malformed_HTTP/i;
 
 /** How Deno, Bun and Node report a plain response to a TLS handshake. */
-const NO_TLS = /InvalidContentType|wrong.version.number/i;
+const NO_TLS = /InvalidContentType|wrong.version.number|speak TLS/i;
 
 /** Returns the end of the message of a member's error. May be empty. */
 export function adviseOnCode(code: string, names: SettingNames): string {
