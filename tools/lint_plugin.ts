@@ -52,6 +52,52 @@ const INTERNAL_NAME = /^(_handle|httpAllowHalfOpen)$/;
 const FAKED_LISTENING =
   /^([\w.#]+\.emit\(\s*|(Object|Reflect)\.(assign|defineProperty|set)\([^,]+,[\s{]*)"?listening\b/;
 
+/** Methods that search a text, or take it apart. */
+const TEXT_METHOD =
+  /^(endsWith|includes|(lastI|i)ndexOf|match(All)?|replace(All)?|search|slice|split|startsWith|substring)$/;
+/** The source of an expression that holds a message, or its reason. */
+const MESSAGE =
+  /^(([\w.?#]+\.)?(message|reason)|(messageOf|reasonOf)\(.*\)|String\((cause|error)\))$/s;
+
+/**
+ * The only functions that may match a message, by file. Prefer a code wherever
+ * there is one.
+ */
+const messageMatchers: Readonly<Record<string, readonly string[]>> = {
+  // SQLite has one code for most errors, and some drivers report none.
+  "src/sqlite/connection.ts": ["#translate", "declareVirtualTable"],
+  "src/sqlite/defects.ts": ["findDefects"],
+  "src/sqlite/foreign_keys.ts": ["#findOrphans"],
+  "src/sqlite/migrations.ts": ["applyNext", "runScript"],
+  "src/sqlite/operator.ts": ["run"],
+  "src/sqlite/sql_error.ts": ["withErrcode"],
+  "storage/kv/sqlite.ts": ["purge"],
+  "storage/kv/sqlite_driver.ts": ["primaryCode"],
+  // These errors of runtimes have no code, at least on Deno.
+  "src/contracts/state_machine.ts": ["isSchemaBug"],
+  "src/http/advice.ts": ["adviseOnReason", "explainFetchError"],
+  "src/http/body_reader.ts": ["parseJson"],
+  "storage/kv/deno.ts": ["#commit"],
+  "transports/websocket/channel.ts": ["toDialError"],
+  // These shorten the message of a parser for arguments or JSON.
+  "contrib/etcd/config/sources.ts": ["readConfigFile"],
+  "examples/kv/settings.ts": ["explain", "withFlagNames"],
+  "src/cli/program.ts": ["refusal"],
+  // These escape a text, or hide its paths, keys or numbers, whatever it says.
+  "src/admin/dashboard/report.ts": ["withoutFolders"],
+  "src/machines/define/problems.ts": ["exceededLimit"],
+  "src/simulator/shrink.ts": ["withoutNumbers"],
+  "src/simulator/world/handlers.ts": ["#record"],
+  "src/util/log.ts": ["toLogSink"],
+  "src/util/utf8_text.ts": ["toUtf8Text"],
+  // These replace the names of the library's options with a program's flags.
+  "contrib/etcd/util/log.ts": ["#line", "format"],
+  "src/cli/command.ts": ["withFlagNames"],
+  // These look for a group's name in a problem, and for a quota in a refusal.
+  "src/admin/routes/member_routes.ts": ["explain"],
+  "src/simulator/workloads/clients.ts": ["#sendQuery"],
+};
+
 type FunctionNode =
   | Deno.lint.ArrowFunctionExpression
   | Deno.lint.FunctionDeclaration
@@ -68,6 +114,7 @@ const plugin: Deno.lint.Plugin = {
     "no-built-in-instanceof": { create: noBuiltInInstanceof },
     "no-console-in-library": { create: noConsoleInLibrary },
     "no-inline-void": { create: noInlineVoid },
+    "no-message-matching": { create: noMessageMatching },
     "no-name-it": { create: noNameIt },
     "no-object-call": { create: noObjectCall },
     "no-server-internals": { create: noServerInternals },
@@ -220,6 +267,63 @@ function noInlineVoid(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
       context.report({ node, message });
     },
   };
+}
+
+/**
+ * Any release may reword a message, so no code may depend on one. Limiting its
+ * length is allowed.
+ */
+function noMessageMatching(
+  context: Deno.lint.RuleContext,
+): Deno.lint.LintVisitor {
+  const isProgram = isUnder(context, ["examples/", "contrib/etcd/"]);
+  if (!isLibrary(context) && !isProgram || isUnder(context, TESTS)) return {};
+  const allowed = messageMatchers[relativePath(context.filename)] ?? [];
+  /** Variables that hold a message, each after the name of its function. */
+  const aliases = new Set<string>();
+  const textOf = (node: Deno.lint.Node) => context.sourceCode.getText(node);
+  const check = (node: Deno.lint.Node | undefined) => {
+    if (node === undefined) return;
+    const [owner, text] = [functionNameAt(context, node), textOf(node)];
+    if (!MESSAGE.test(text) && !aliases.has(`${owner} ${text}`)) return;
+    if (allowed.includes(owner)) return;
+    const message =
+      "Do not match or cut a message: use the code, reasonOf or withAction";
+    context.report({ node, message });
+  };
+  return {
+    VariableDeclarator({ id, init }) {
+      if (init === null || !MESSAGE.test(textOf(init))) return;
+      aliases.add(`${functionNameAt(context, id)} ${textOf(id)}`);
+    },
+    CallExpression({ arguments: [first], callee: outer }) {
+      const callee = outer.type === "ChainExpression"
+        ? outer.expression
+        : outer;
+      if (callee.type !== "MemberExpression") return;
+      const method = textOf(callee.property);
+      if (method === "test" || method === "exec") return check(first);
+      if (method === "slice" && first && textOf(first) === "0") return;
+      if (TEXT_METHOD.test(method)) check(callee.object);
+    },
+    BinaryExpression({ left, operator, right }) {
+      if (operator !== "===" && operator !== "!==") return;
+      if (textEdges(right).start?.includes(" ")) check(left);
+    },
+  };
+}
+
+/** Returns the name of the declared function or method around a node. */
+function functionNameAt(
+  context: Deno.lint.RuleContext,
+  node: Deno.lint.Node,
+): string {
+  const names = context.sourceCode.getAncestors(node).flatMap((outer) => {
+    if (outer.type === "FunctionDeclaration") return outer.id ?? [];
+    return outer.type === "MethodDefinition" ? outer.key : [];
+  });
+  const name = names.at(-1);
+  return name === undefined ? "" : context.sourceCode.getText(name);
 }
 
 function noNameIt(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {

@@ -39,7 +39,7 @@ import {
 } from "../codec/cbor.ts";
 import { hasTooManyItems } from "../codec/cbor_scan.ts";
 import type { MemberId } from "../core/types.ts";
-import { messageOf, RaftError } from "../contracts/errors.ts";
+import { actionError, messageOf, RaftError } from "../contracts/errors.ts";
 import { describeFound } from "../util/describe_value.ts";
 import {
   readRequestHeader,
@@ -423,7 +423,7 @@ function toCommandError(cause: unknown): RaftError {
 }
 
 function invalidCommand(what: string, cause?: unknown): RaftError {
-  return new RaftError("invalidCommand", `Cannot propose a command: ${what}`, {
+  return actionError("invalidCommand", "Cannot propose a command", what, {
     outcome: "notAppended",
     cause,
   });

@@ -7,7 +7,7 @@
 import { encodeCborBorrowed } from "../../codec/cbor.ts";
 import { describePlace, NotPlainError } from "../../codec/cbor_writer.ts";
 import { digestValue } from "../../codec/value_hash.ts";
-import { messageOf } from "../../contracts/errors.ts";
+import { isRaftError, messageOf, reasonOf } from "../../contracts/errors.ts";
 import type { Entry, LogIndex, MemberId } from "../../core/types.ts";
 import { CommandCodec, decodeEntry } from "../../rsm/command_codec.ts";
 import { describeBoth, describeData } from "../../util/describe_data.ts";
@@ -322,7 +322,7 @@ export class WriteCounts {
     try {
       return this.#parser.decodeOwn(this.#parser.encode(command)).command;
     } catch (cause) {
-      const reason = messageOf(cause).replace("Cannot propose a command: ", "");
+      const reason = isRaftError(cause) ? reasonOf(cause) : messageOf(cause);
       throw new TypeError(
         `\`next\` drew a command that the machine refuses: ${reason}`,
         { cause },

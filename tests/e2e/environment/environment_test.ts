@@ -80,7 +80,7 @@ describe("With a proxy in the environment", () => {
         await balsa(command, env, "status", "--endpoint", member.host);
         assertEquals(member.asked.length, REQUESTS.length + 1);
         const [dial = ""] = await call(command, env, member.host, ["dial"]);
-        assertMatch(dial, runtime === "deno" ? /NO_PROXY/ : /Cannot connect/);
+        assertMatch(dial, runtime === "deno" ? /NO_PROXY/ : /WebSocket/);
         await balsa(
           command,
           env,

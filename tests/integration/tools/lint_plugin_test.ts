@@ -39,6 +39,40 @@ describe("the readability rules", () => {
   }
 });
 
+describe("no-message-matching", () => {
+  for (
+    const source of [
+      'error.message.startsWith("Cannot");',
+      'result.error?.message.includes("quota");',
+      'messageOf(error).replace(/^Cannot /, "");',
+      "error.message.slice(action.length);",
+      "/timed out/.test(state.reason);",
+      "/timed out/.exec(String(error));",
+      'error.message === "No leader";',
+      'const text = messageOf(error); text.split(": ");',
+    ]
+  ) {
+    it(`reports ${source} except in tests`, () => {
+      for (const file of ["src/x.ts", "examples/x.ts", "contrib/etcd/x.ts"]) {
+        assertEquals(broken(file, source), ["balsa/no-message-matching"]);
+      }
+      assertEquals(broken("tests/x.ts", source), []);
+    });
+  }
+
+  it("allows a limit on the length, and a reason that is a code", () => {
+    const source = 'error.message.slice(0, 200); reason === "removed";';
+    assertEquals(broken("src/x.ts", source), []);
+  });
+
+  it("exempts only the named functions of a file", () => {
+    const check = (name: string) =>
+      broken("src/cli/program.ts", `function ${name}() { message.split(a); }`);
+    assertEquals(check("refusal"), []);
+    assertEquals(check("other"), ["balsa/no-message-matching"]);
+  });
+});
+
 describe("core-purity", () => {
   const impure: readonly string[] = [
     "export const now = Date.now();",

@@ -1,7 +1,16 @@
 // @ts-check
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { isRaftError, RaftError } from "../../../src/contracts/errors.ts";
+import {
+  actionError,
+  actionOf,
+  copyError,
+  isRaftError,
+  RaftError,
+  reasonOf,
+  toClause,
+  withAction,
+} from "../../../src/contracts/errors.ts";
 
 describe("RaftError", () => {
   it("sends an HTTP client to another member only if that can help", () => {
@@ -36,5 +45,35 @@ describe("isRaftError()", () => {
     for (const value of [new Error("timeout"), null, { code: "timeout" }]) {
       assertEquals(isRaftError(value), false);
     }
+  });
+});
+
+describe("withAction()", () => {
+  const cause = actionError("noLeader", "Cannot read", "no leader: none", {
+    leader: null,
+  });
+
+  it("replaces the action, and keeps the reason and the details", () => {
+    const error = withAction(cause, "Cannot purge", { outcome: "notAppended" });
+    assertEquals(error.message, "Cannot purge: no leader: none");
+    assertEquals([error.leader, error.outcome], [null, "notAppended"]);
+    assert(error.cause === cause);
+    assertEquals(actionOf(error), "Cannot purge");
+    assertEquals(toClause(error), "cannot purge: no leader: none");
+  });
+
+  it("quotes the whole message if its action is unknown", () => {
+    const error = withAction(new RaftError("timeout", "A: b"), "Cannot purge");
+    assertEquals(error.message, "Cannot purge: A: b");
+  });
+
+  it("uses the new message of a copy, not the old reason", () => {
+    assertEquals(reasonOf(copyError(cause, { message: "Other" })), "Other");
+  });
+
+  it("adds no property that an application would see", () => {
+    const plain = new RaftError(cause.code, cause.message, { leader: null });
+    assertEquals({ ...cause }, { ...plain });
+    assertEquals(Object.keys(cause), Object.keys(plain));
   });
 });
