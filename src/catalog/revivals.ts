@@ -35,7 +35,9 @@ async function revive(steps: CallSteps, entry: CatalogEntry): Promise<void> {
     await restoreNamedGroup(steps, name, options, { kind: "revival", move });
   } catch (error) {
     const isOngoing = () => groups.entries.all.get(name) === entry;
-    if (isOngoing()) groups.reportFailure("unfence", name, error, isOngoing);
+    if (isOngoing()) {
+      groups.problems.reportFailure("unfence", name, error, isOngoing);
+    }
     const { clock } = groups.options.host;
     await sleep(RETRY_MS, { clock, signal: groups.ended });
   }

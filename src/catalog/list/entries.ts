@@ -283,6 +283,12 @@ export function ownerOf(entry: CatalogEntry): string {
   return entry.stage === "unclaimed" ? entry.owner : publicName(entry.name);
 }
 
+/** Returns the name that a draft is going to take, or the name of an entry's draft. */
+export function partnerOf(entry: CatalogEntry): string {
+  const { name } = entry;
+  return isDraft(entry) ? publicName(name) : draftOf(name);
+}
+
 export function isDraft(entry: CatalogEntry): entry is Draft {
   return entry.name.startsWith(DRAFT_PREFIX);
 }

@@ -1,5 +1,5 @@
 /**
- * Decides when a catalog entry advances to its next stage.
+ * Chooses the initial members of a new group, and decides when it has started.
  *
  * A group needs all its initial members for its first election, so the
  * catalog's leader picks the reachable voters, and picks again if one of them
@@ -12,7 +12,7 @@ import type { MemberId } from "../../core/types.ts";
 import { witnessesIn } from "../../host/initial_members.ts";
 import type { InitialMember } from "../../host/options.ts";
 import type { KvCommand } from "../../machines/kv/types.ts";
-import { activation, attempt } from "../list/changes.ts";
+import { attempt } from "../list/changes.ts";
 import type { CatalogEntry } from "../list/entries.ts";
 import { hasVote } from "./group_members.ts";
 
@@ -20,29 +20,22 @@ import { hasVote } from "./group_members.ts";
 export const SILENT_MS = 2_000;
 
 /** The status of this host's member of the catalog's group. */
-interface CatalogStatus extends GroupStatus {
+export interface CatalogStatus extends GroupStatus {
   /** The members that were unresponsive when this leader quiesced. */
   readonly absent: readonly MemberId[];
 }
 
 /**
- * Returns the command that this host should propose for an entry, if any.
+ * Returns the command that begins another attempt to create a group, if one is due.
  *
- * @param own The status of this host's member of the entry's group.
+ * @param entry Must be `requested` or `bootstrapping`.
  * @param failed The initial members that cannot start the group.
  */
-export function nextStep(
+export function nextAttempt(
   entry: CatalogEntry,
   catalog: CatalogStatus,
-  own: GroupStatus | undefined,
   failed: readonly MemberId[] = [],
 ): KvCommand | undefined {
-  if (entry.stage !== "requested" && entry.stage !== "bootstrapping") {
-    return undefined;
-  }
-  if (entry.stage === "bootstrapping" && own && hasBootstrapped(own)) {
-    return activation(entry, entry.group);
-  }
   if (catalog.role !== "leader") return undefined;
   const voters = catalog.members.filter(hasVote);
   // Healthy members are silent while the catalog is quiesced, but the leader

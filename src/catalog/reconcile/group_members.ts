@@ -1,28 +1,15 @@
 /**
- * Keeps each group's membership in sync with that of the catalog's group.
+ * Decides how a group's membership has to change to match that of the catalog's
+ * group. `member_sync.ts` performs the steps.
  *
  * @module
  */
 import type { GroupStatus, MemberStatus } from "../../contracts/status.ts";
 import type { MemberId } from "../../core/types.ts";
 import type { MembershipChange } from "../../host/membership/membership_change.ts";
-import type { RaftGroup } from "../../host/raft_group.ts";
-import type { Clock } from "../../util/clock.ts";
-import { noop } from "../../util/tasks.ts";
 
-/** Maximum number of concurrent membership changes. */
-const MAX_PARALLEL = 16;
 /** A new voter that is silent for this long no longer delays a removal. */
 const SILENT_MS = 5_000;
-
-/** This host's member of a group of the catalog. */
-export interface NamedMember {
-  readonly name: string;
-  readonly member: Pick<
-    RaftGroup<unknown, unknown, unknown, unknown>,
-    "barrier" | "changeMembership" | "status" | "transferLeadership"
-  >;
-}
 
 /** The members that all groups should have. */
 export interface WantedMembers {
@@ -30,109 +17,63 @@ export interface WantedMembers {
   readonly removed: readonly MemberId[];
 }
 
-export interface GroupMembersOptions {
+export interface MembersState {
   /** The address of this host. */
   readonly address: string;
-  readonly clock: Pick<Clock, "now">;
-  /** Returns the status of this host's member of the catalog's group. */
-  readonly catalog: () => GroupStatus;
-  /** Returns the membership learned from a peer after this host's removal. */
-  readonly overview?: () => WantedMembers | undefined;
-  readonly onError: (group: NamedMember, error: unknown) => void;
+  /** The status of this host's members of the group, and of the catalog. */
+  readonly own: GroupStatus;
+  readonly catalog: GroupStatus;
+  /** The membership learned from a peer after this host's removal. */
+  readonly overview: WantedMembers | undefined;
+  /** Time since this host added members, which may not have responded yet. */
+  readonly addedMs: number;
+  /** True if this host is already changing the group's members. */
+  readonly isChanging: boolean;
 }
 
-/** Changes the members of the groups that this host leads. */
-export class GroupMembers {
-  readonly #options: GroupMembersOptions;
-  readonly #changing = new Set<NamedMember>();
-  /** Groups waiting for a free slot, in FIFO order. */
-  readonly #waiting = new Set<NamedMember>();
-  /** When this host last added members to each group. */
-  readonly #addedAt = new WeakMap<NamedMember, number>();
-
-  constructor(options: GroupMembersOptions) {
-    this.#options = options;
-  }
-
+export type MembersStep =
+  /** A quiesced group would not notice that its leader is gone. */
+  | { readonly type: "wake" }
   /**
-   * Starts a membership change if the group differs from the catalog. Only the
-   * group's leader acts, but the other members keep checking, because they may
-   * become leader before the change completes.
-   *
-   * The change runs in the background, and ends when the host stops at the
-   * latest. It is queued if too many are running.
-   *
-   * @param group Must be the same object in all calls for this group.
-   * @returns True if there is nothing to change.
+   * Makes the first of the changes that the group accepts. If there is none, a
+   * removed host gives up its leadership.
    */
-  reconcile(group: NamedMember): boolean {
-    const status = group.member.status();
-    if (status.stopped !== null) return true;
-    const catalog = this.#options.catalog();
-    const own = { members: catalog.members, removed: catalog.conf.removed };
-    const wanted = this.#options.overview?.() ??
-      (this.#knowsMembers(catalog) ? own : undefined);
-    const addedMs = this.#options.clock.now() -
-      (this.#addedAt.get(group) ?? -Infinity);
-    const changes = wanted && planChanges(status, wanted, addedMs);
-    if (changes === null) return true;
-    if (status.quiesced && wanted?.removed.includes(status.leader ?? 0)) {
-      // Wake the group, or it would not notice that its leader is gone.
-      group.member.barrier().catch(noop);
-    }
-    if (changes?.length === 0) return false;
-    if (status.role !== "leader" || this.#changing.has(group)) return false;
-    if (changes === undefined && !isRemoved(catalog)) return false;
-    if (this.#changing.size < MAX_PARALLEL) void this.#change(group, changes);
-    else this.#waiting.add(group);
-    return false;
-  }
+  | { readonly type: "change"; readonly changes: readonly MembershipChange[] };
 
-  #knowsMembers({ conf, id, members, ready }: GroupStatus): boolean {
-    // A removed host's catalog is stale, but safe to follow: a group that this
-    // host still leads cannot have a newer membership.
-    if (conf.removed.includes(id)) return true;
-    // After all hosts have moved, a group can record the new addresses before
-    // the catalog does. A lagging host may also have a stale membership.
-    const own = members.find((member) => member.id === id);
-    return ready && own?.address === this.#options.address;
+/**
+ * Returns the steps to take now, or `null` if none will be needed. Only the group's
+ * leader changes it, but the other members keep checking, because they may become
+ * leader before the change completes.
+ */
+export function planMembers(state: MembersState): MembersStep[] | null {
+  const { addedMs, catalog, isChanging, own } = state;
+  if (own.stopped !== null) return null;
+  const wanted = state.overview ?? findWanted(state);
+  const changes = wanted ? planChanges(own, wanted, addedMs) : [];
+  if (changes === null) return null;
+  const steps: MembersStep[] = [];
+  if (own.quiesced && wanted?.removed.includes(own.leader ?? 0)) {
+    steps.push({ type: "wake" });
   }
+  const isDue = wanted ? changes.length > 0 : isRemoved(catalog);
+  if (isDue && own.role === "leader" && !isChanging) {
+    steps.push({ type: "change", changes });
+  }
+  return steps;
+}
 
-  /**
-   * Tries the changes in order, and stops at the first that the group accepts.
-   */
-  async #change(
-    group: NamedMember,
-    changes: readonly MembershipChange[] = [],
-  ): Promise<void> {
-    const { member } = group;
-    const { catalog, clock, onError } = this.#options;
-    this.#changing.add(group);
-    let isDone = false;
-    for (const change of changes) {
-      try {
-        await member.changeMembership(change);
-        if (change.add) this.#addedAt.set(group, clock.now());
-        isDone = true;
-        break;
-      } catch (error) {
-        onError(group, error);
-      }
-    }
-    // This removed host may have a stale membership, so hand over to a leader
-    // that can learn the current one.
-    if (!isDone && isRemoved(catalog())) {
-      await member.transferLeadership().catch(noop);
-    }
-    this.#changing.delete(group);
-    // Some changes need several steps.
-    if (isDone) this.reconcile(group);
-    for (const next of this.#waiting) {
-      if (this.#changing.size >= MAX_PARALLEL) return;
-      this.#waiting.delete(next);
-      this.reconcile(next);
-    }
-  }
+/** Returns the catalog's membership, unless this host's version may be stale. */
+function findWanted(
+  { address, catalog }: MembersState,
+): WantedMembers | undefined {
+  const { conf: { removed }, id, members, ready } = catalog;
+  // After all hosts have moved, a group can record the new addresses before
+  // the catalog does. A lagging host may also have a stale membership.
+  const own = members.find((member) => member.id === id);
+  const isCurrent = ready && own?.address === address;
+  // A removed host's catalog is stale, but safe to follow: a group that this
+  // host still leads cannot have a newer membership.
+  return isCurrent || removed.includes(id) ? { members, removed } : undefined;
 }
 
 /** Returns true if a member knows that its group has removed it. */
@@ -148,8 +89,6 @@ export function hasVote({ role }: Pick<MemberStatus, "role">): boolean {
  * Returns the changes that are possible now, or `null` if none will be
  * needed. They are independent, so that a server that never returns blocks
  * only its own change. New voters are added as staging for the same reason.
- *
- * @param addedMs Time since members were added, which may not have responded yet.
  */
 function planChanges(
   { members }: GroupStatus,

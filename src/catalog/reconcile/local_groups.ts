@@ -1,5 +1,7 @@
 /**
- * Reconciles one host's groups with the catalog.
+ * Reconciles one host's groups with the catalog. Each pass starts, serves and
+ * deletes this host's members as `next_action.ts` decides. It then lets
+ * `member_sync.ts` change the groups' members, and `stages.ts` change the list.
  *
  * After a restart, the catalog's group replays its log, so the list passes
  * through old versions that contain deleted groups. Until a linearizable read
@@ -9,51 +11,45 @@
  *
  * @module
  */
-import { isRaftError, messageOf, RaftError } from "../../contracts/errors.ts";
+import type { RaftError } from "../../contracts/errors.ts";
 import type { ExtendedMachine } from "../../contracts/state_machine.ts";
 import type { GroupId, MemberAddress } from "../../core/types.ts";
 import { accessOf } from "../../host/access.ts";
 import { GUARDED_BOOTSTRAP } from "../../host/initial_members.ts";
 import type { LocalGroup } from "../../host/local_group.ts";
-import { ANY_RESERVED_KEY } from "../../machines/kv/key_order.ts";
 import type { WaitOptions } from "../../host/options.ts";
 import type { LocalHost } from "../../host/local_host.ts";
+import { ANY_RESERVED_KEY } from "../../machines/kv/key_order.ts";
 import type { KvMachine } from "../../machines/kv/machine.ts";
-import type { KvCommand } from "../../machines/kv/types.ts";
 import { untilAborted } from "../../util/aborts.ts";
 import { logOf } from "../../util/log.ts";
 import { noop, withResolvers } from "../../util/tasks.ts";
 import { sleep } from "../../util/timers.ts";
-import { Backlog } from "./backlog.ts";
-import { campaignsFirst, hasBootstrapped, nextStep } from "./bootstrap.ts";
-import { Drafts } from "./drafts.ts";
-import { lateRescue, removal, withdrawal } from "../list/changes.ts";
 import {
   type CatalogEntry,
-  draftOf,
   groupOf,
-  isDraft,
-  isFinal,
-  isPermanent,
   ISSUED_ABOVE,
   moveOf,
   numberOf,
-  ownerOf,
-  publicName,
 } from "../list/entries.ts";
+import { describePending } from "../list/pending.ts";
 import { ANY_QUERY, Entries } from "../list/view.ts";
+import type { Catalog, CatalogOptions, StartedGroup } from "../types.ts";
+import { Backlog } from "./backlog.ts";
+import { campaignsFirst } from "./bootstrap.ts";
+import { Drafts } from "./drafts.ts";
+import { isRemoved } from "./group_members.ts";
 import { type GroupStep, GroupSteps } from "./group_steps.ts";
-import { GroupMembers, isRemoved, type NamedMember } from "./group_members.ts";
-import { describePending, describeUnclaimed } from "../list/pending.ts";
-import { askForOverview, type Overview } from "./removed_host.ts";
+import { CHECK_MS, MemberSync } from "./member_sync.ts";
+import { type LocalState, nextAction } from "./next_action.ts";
+import {
+  askForOverview,
+  needsRemovedHost,
+  type Overview,
+} from "./removed_host.ts";
+import { Stages } from "./stages.ts";
 import { StartFailures } from "./start_failures.ts";
-import type {
-  Catalog,
-  CatalogOptions,
-  CatalogProblem,
-  StartedGroup,
-} from "../types.ts";
-import type { Problem } from "../../contracts/problems.ts";
+import { StepProblems } from "./step_problems.ts";
 import { followList } from "./witness_list.ts";
 
 /** A start or deletion that takes longer is listed as a problem. */
@@ -68,10 +64,6 @@ const EMPTY_START_MS = 2_000;
  */
 const MAX_PEERS = 256;
 const RETRY_MS = 1_000;
-/** A change that stays at one stage for longer is listed as a problem. */
-const STUCK_MS = 15_000;
-/** Interval between two checks of the members of all groups. */
-const CHECK_MS = 30_000;
 /** Polling interval while a group is being created or deleted. */
 const POLL_MS = 50;
 /** Minimum pause between reconciliations, which batches changes. */
@@ -97,8 +89,7 @@ export interface LocalGroupsOptions extends
 interface Running extends Omit<StartedGroup<LocalGroup, unknown>, "signal"> {
   /** Set once `onStart` has announced the group to the application. */
   announced?: AbortController;
-  /** Set once the group is active or unclaimed. */
-  isPermanent?: boolean;
+  phase: LocalState["phase"];
 }
 
 interface ListedGroup {
@@ -112,9 +103,8 @@ interface ListedGroup {
 export class LocalGroups {
   readonly entries: Entries;
   readonly drafts: Drafts;
+  readonly problems: StepProblems;
   readonly #backlog: Backlog;
-  /** The groups that had data here when the catalog started. */
-  readonly #stored: ReadonlySet<GroupId>;
   #nextPending = withResolvers<readonly CatalogEntry[]>();
   /**
    * The latest version of the list that was known to be current, and whose
@@ -124,8 +114,8 @@ export class LocalGroups {
   readonly options: LocalGroupsOptions;
   readonly #running = new Map<GroupId, Running>();
   readonly #steps: GroupSteps;
-  readonly #members: GroupMembers;
-  readonly #startFailures: StartFailures;
+  readonly #members: MemberSync;
+  readonly #stages: Stages;
   readonly #ending = new AbortController();
   /** Aborted to wake the reconciliation loop. */
   #waking = new AbortController();
@@ -136,47 +126,31 @@ export class LocalGroups {
    * when the list became current, and has not finished.
    */
   #unready: (string | undefined)[] | undefined;
-  /** The groups whose members may differ from the catalog's. */
-  readonly #unsettled = new Set<NamedMember>();
-  /** When to next check the members of the unsettled groups. */
-  #unsettledAt = Infinity;
-  /** When to next check the members of all groups. */
-  #membersAt = 0;
   /** Known peers, which this host asks for an overview after its removal. */
   readonly #peers = new Set<string>();
   #overview: Overview | undefined;
   /** Set on a witness, whose own `entries` are always empty. */
   #witnessList: { readonly isCurrent: boolean } | undefined;
-  /** The steps for which a proposal of this host is pending. */
-  readonly #proposing = new Set<string>();
-  /** When this host first saw each unfinished stage. */
-  readonly #pendingSince = new WeakMap<CatalogEntry, number>();
   readonly #starting = new Set<GroupId>();
   /** When this host last failed to start each group. */
   readonly #unstarted = new Map<GroupId, number>();
   /** When this host last failed to delete each group's data. */
   readonly #undeleted = new Map<GroupId, number>();
-  /** The latest failure of each step, and whether it still matters. */
-  readonly #failures = new Map<
-    string,
-    { readonly message: string; readonly isOngoing: () => boolean }
-  >();
 
   /** Call {@linkcode run} to start the groups. */
   constructor(options: LocalGroupsOptions) {
-    this.options = options;
-    this.#steps = new GroupSteps(options.host.clock, this.ended, (step) => {
-      if (step.state === "overdue") this.#reportOverdue(step);
+    const { catalog, host } = this.options = options;
+    this.problems = new StepProblems(host, options.onProblem);
+    this.#steps = new GroupSteps(host.clock, this.ended, (step) => {
+      if (step.state === "overdue") this.problems.reportOverdue(step);
       this.#waking.abort();
     });
-    this.#startFailures = new StartFailures(options.host, options.catalog);
-    options.host.problems.add(() =>
-      this.#listProblems().concat(this.#startFailures.problems())
-    );
-    this.drafts = new Drafts(options.host, options.catalog);
-    this.#backlog = new Backlog(options.host.groups());
-    this.#stored = new Set(options.host.groups());
-    options.host.directory.attach({
+    const failures = new StartFailures(host, catalog);
+    host.problems.add(() => [...this.problems.list(), ...failures.problems()]);
+    this.drafts = new Drafts(host);
+    this.#backlog = new Backlog(host.groups());
+    this.#stages = new Stages(this, failures);
+    host.directory.attach({
       findGroup: (name) => this.#backlog.findGroup(name),
       describePending: (name) => {
         const entry = this.entries.all.get(name);
@@ -184,24 +158,21 @@ export class LocalGroups {
       },
       isReserved: (group) => group > ISSUED_ABOVE && !this.#starting.has(group),
       listHosts: (group) =>
-        group > ISSUED_ABOVE ? options.catalog.status().members : [],
+        group > ISSUED_ABOVE ? catalog.status().members : [],
     });
     this.entries = new Entries(options.machine, {
       changed: (name, entry) => this.#backlog.update(name, entry),
       failed: (error) => this.#fail(error),
     });
-    this.#members = new GroupMembers({
-      address: options.host.address,
-      clock: options.host.clock,
-      catalog: () => options.catalog.status(),
+    this.#members = new MemberSync({
+      address: host.address,
+      clock: host.clock,
+      catalog: () => catalog.status(),
       overview: () => this.#overview,
-      onError: (group, error) =>
-        this.reportFailure(
-          "change the members of",
-          group.name,
-          error,
-          () => this.#unsettled.has(group),
-        ),
+      onCheck: () => {
+        if (this.#running.size > 0) void failures.checkWitnesses();
+      },
+      problems: this.problems,
     });
   }
 
@@ -223,9 +194,7 @@ export class LocalGroups {
   }
 
   /** Returns this host's member of an entry's group, in whatever stage. */
-  findMember(
-    entry: CatalogEntry | undefined,
-  ): LocalGroup | undefined {
+  findMember(entry: CatalogEntry | undefined): LocalGroup | undefined {
     return this.#running.get(groupOf(entry) ?? 0)?.member;
   }
 
@@ -291,29 +260,12 @@ export class LocalGroups {
     const listed = this.#overview &&
       new Map(this.#overview.groups.map((one) => [one.group, one]));
     for (const group of host.groups().filter((one) => one > ISSUED_ABOVE)) {
-      const [running, entry] = [this.#running.get(group), listed?.get(group)];
-      const status = running?.member.status();
-      if (listed !== undefined && entry === undefined) continue;
-      // A member with an empty log cannot have been promoted to voter.
-      if (status?.stopped?.code === "removed" || status?.lastIndex === 0) {
-        continue;
-      }
-      // A member that has failed cannot learn of its removal, but may have the
-      // only copy of the data. So the remaining hosts have to release it.
-      if (status?.stopped === null || entry?.mayNeedRemovedHost !== false) {
+      const running = this.#running.get(group);
+      const entry = listed && (listed.get(group) ?? null);
+      if (needsRemovedHost(running?.member.status(), entry)) {
         return running?.name ?? entry?.name ?? group;
       }
     }
-  }
-
-  /**
-   * Returns the groups in the overview that are stored here but not running.
-   */
-  #unresumed(): Overview["groups"] {
-    if (this.#overview === undefined) return [];
-    const { host } = this.options;
-    return this.#overview.groups
-      .filter(({ group }) => host.hasGroup(group) && !this.#running.has(group));
   }
 
   /**
@@ -354,7 +306,7 @@ export class LocalGroups {
       const isCurrent = this.#isCurrent;
       if (isDue || version !== checked) {
         checked = version;
-        const waitMs = this.#reconcile(this.#witnessList ?? { isCurrent });
+        const waitMs = this.#reconcile();
         nextAt = clock.now() + waitMs;
       }
       if (isCurrent && !ended.aborted) this.#followed = { revision, version };
@@ -424,7 +376,7 @@ export class LocalGroups {
       if (type !== "membership" && type !== "stopped") continue;
       const isWitness = catalog.status().conf.witnesses.includes(catalog.id);
       if (isWitness && !this.#witnessList) void this.#followAsWitness();
-      this.#membersAt = 0;
+      this.#members.invalidate();
       this.#waking.abort();
     }
     // Keep running after a removal, because the named groups may still depend
@@ -435,15 +387,12 @@ export class LocalGroups {
       this.#peers.add(address);
     }
     while (!this.ended.aborted) {
-      const overview = await askForOverview(
-        host,
-        catalog.status(),
-        this.#peers,
-      );
+      const status = catalog.status();
+      const overview = await askForOverview(host, status, this.#peers);
       if (overview !== undefined) {
         this.#overview = overview;
         this.#stopUnlisted(overview);
-        this.#membersAt = 0;
+        this.#members.invalidate();
         this.#waking.abort();
       }
       await sleep(RETRY_MS, { clock: host.clock, signal: this.ended });
@@ -488,24 +437,50 @@ export class LocalGroups {
   }
 
   /** Works on the backlog. Returns the delay until the next pass. */
-  #reconcile({ isCurrent }: { readonly isCurrent: boolean }): number {
-    const { catalog } = this.options;
+  #reconcile(): number {
+    const { catalog, host } = this.options;
+    const { entries: backlog, unlisted } = this.#backlog;
     this.#steps.dropFinished();
-    this.#dropSettled();
-    const entries = [...this.#backlog.entries.values()];
+    const known = new Set([...backlog.values()].map(numberOf));
     // Delete first, so that the program has two groups with one name only if
     // the older one hangs.
-    this.#steps.begin(this.#planDeletions(isCurrent));
-    this.#steps.begin(this.#planStarts(entries, isCurrent));
+    this.#steps.begin(
+      [...unlisted].flatMap((group) => this.#act(group, undefined, known)),
+    );
+    const starts = [...backlog.values()]
+      .flatMap((entry) =>
+        "group" in entry ? this.#act(entry.group, entry, known) : []
+      );
+    // A removed host also resumes the stored groups that its overview lists.
+    const resumptions = (this.#overview?.groups ?? [])
+      .filter(({ group }) => host.hasGroup(group) && !this.#running.has(group))
+      .flatMap((listed) => this.#planStart(listed));
+    const busy = this.#steps.busyNames;
+    this.#steps.begin(starts.filter(({ name }) => !busy.has(name)));
+    this.#steps.begin(resumptions.filter(({ name }) => !busy.has(name)));
     const untilNext = this.#unstarted.size > 0 ? RETRY_MS : CHECK_MS;
     if (this.#witnessList !== undefined) return untilNext;
-    for (const entry of entries) this.#announce(entry);
-    const untilMembers = this.#reconcileMembers(isCurrent);
-    if (isCurrent && !isRemoved(catalog.status())) {
+    const isCurrent = this.#isCurrent;
+    const isGone = isRemoved(catalog.status());
+    // A removed host never learns that a group became active, so it keeps the
+    // members of all its groups in sync.
+    const listSynced = () =>
+      [...this.#running.values()].filter(({ phase }) =>
+        phase !== "started" || isGone
+      );
+    const untilMembers = isCurrent || isGone
+      ? this.#members.check(listSynced)
+      : CHECK_MS;
+    const entries = [...backlog.values()];
+    if (isCurrent && !isGone) {
       const pending = entries.filter((one) =>
         one.stage !== "active" || one.move
       );
-      for (const entry of pending) this.#advance(entry);
+      for (const entry of pending) {
+        const isOngoing = () => this.entries.all.get(entry.name) === entry;
+        this.problems.reportIfStuck(entry, isOngoing);
+        void this.#stages.advance(entry);
+      }
       this.#nextPending.resolve(pending);
       this.#nextPending = withResolvers();
       if (pending.some(({ stage }) => stage !== "unclaimed")) return POLL_MS;
@@ -514,124 +489,93 @@ export class LocalGroups {
     return Math.min(untilMembers, untilNext);
   }
 
-  /** Removes the entries and groups that need no more work from the backlog. */
-  #dropSettled(): void {
-    const { entries, unlisted } = this.#backlog;
-    for (const entry of entries.values()) {
-      if (entry.stage !== "active") continue;
-      const running = this.#running.get(entry.group);
-      const isSettled = this.#witnessList ? running : running?.announced;
-      const isDue = entry.isCanceled ||
-        entry.move && !running?.member.status().fenced;
-      if (isSettled && !isDue) entries.delete(entry.name);
-    }
-    for (const group of unlisted) {
-      this.#unstarted.delete(group);
-      // A start that is still queued will create data.
-      if (this.#steps.all.has(group) || this.drafts.building.has(group)) {
-        continue;
-      }
-      if (!this.options.host.hasGroup(group)) unlisted.delete(group);
-    }
-  }
-
-  #planStarts(
-    entries: readonly CatalogEntry[],
-    isCurrent: boolean,
+  /**
+   * Performs a group's next action. Returns a start or deletion instead, because
+   * those run in the background.
+   *
+   * @param known The groups of all entries in the backlog.
+   */
+  #act(
+    group: GroupId,
+    entry: CatalogEntry | undefined,
+    known: ReadonlySet<GroupId | undefined>,
   ): GroupStep[] {
     const { catalog, host } = this.options;
-    const busy = this.#steps.busyNames;
-    const unstarted = entries.filter((entry) => "group" in entry).filter(
-      (entry) => {
-        if (this.#running.has(entry.group)) return false;
-        if (this.#steps.all.has(entry.group)) return false;
-        // On the host that builds a draft, the data may be incomplete, so only
-        // the restoring call starts that member.
-        if (entry.stage === "restoring") {
-          return isCurrent && entry.builder !== catalog.id;
-        }
-        if (entry.stage !== "bootstrapping") {
-          return isCurrent || host.hasGroup(entry.group);
-        }
-        return isCurrent && entry.members.some(({ id }) => id === catalog.id);
-      },
-    );
-    // On a removed host, a group can be in both the overview and the host's own
-    // list, so remove duplicates.
-    const all = [
-      ...this.#unresumed(),
-      ...unstarted.map((one) => ({ ...one, name: ownerOf(one) })),
+    const { entries, unlisted } = this.#backlog;
+    const running = this.#running.get(group);
+    if (entry === undefined) this.#unstarted.delete(group);
+    const [hasData, hasStep] = [
+      host.hasGroup(group),
+      this.#steps.all.has(group),
     ];
-    return [...new Map(all.map((one) => [one.group, one])).values()]
-      .filter(({ group, name }) =>
-        !busy.has(name) && this.#isDue(this.#unstarted.get(group), RETRY_MS)
-      )
-      .map((one) => ({
-        action: "start",
-        group: one.group,
-        name: one.name,
-        limitMs: host.hasGroup(one.group) ? STEP_MS : EMPTY_START_MS,
-        run: () => this.#start(one),
-      }));
+    // A fate of a later release stops the catalog, so read only those that matter.
+    const needsFate = entry === undefined && (hasData || hasStep);
+    const action = nextAction({
+      id: catalog.id,
+      isWitness: this.#witnessList !== undefined,
+      isCurrent: this.#witnessList?.isCurrent ?? this.#isCurrent,
+      entry,
+      fate: needsFate ? this.entries.fateOf(group) : undefined,
+      isEnding: !entry && known.has(group),
+      hasData,
+      hasStep,
+      isBuilding: this.drafts.building.has(group),
+      phase: running?.phase,
+      isLoading: this.#isLoading(entry),
+      awaitsFence: !!moveOf(entry) && !running?.member.status().fenced,
+    });
+    switch (action.type) {
+      case "wait":
+        return [];
+      case "start":
+        return this.#planStart({ ...action, group });
+      case "adopt":
+        if (running) this.#adopt(running, action.phase);
+        return [];
+      case "delete":
+        return this.#planDeletion(group);
+      case "report":
+        this.problems.reportUnlisted(group, () => unlisted.has(group));
+        return [];
+      case "settle":
+        if (entry) entries.delete(entry.name);
+        else unlisted.delete(group);
+        return [];
+    }
   }
 
-  #planDeletions(isCurrent: boolean): GroupStep[] {
-    return this.#findDeleted(isCurrent)
-      .filter((group) => this.#isDue(this.#undeleted.get(group), CHECK_MS))
-      .map((group) => ({
-        action: "delete",
-        group,
-        name: this.options.host.directory.nameOf(group),
-        limitMs: STEP_MS,
-        run: () => this.#delete(group),
-      }));
+  #planStart(listed: ListedGroup): GroupStep[] {
+    const { group, name } = listed;
+    if (!this.#isDue(this.#unstarted.get(group), RETRY_MS)) return [];
+    const limitMs = this.options.host.hasGroup(group)
+      ? STEP_MS
+      : EMPTY_START_MS;
+    const run = () => this.#start(listed);
+    return [{ action: "start", group, name, limitMs, run }];
+  }
+
+  #planDeletion(group: GroupId): GroupStep[] {
+    if (!this.#isDue(this.#undeleted.get(group), CHECK_MS)) return [];
+    const name = this.options.host.directory.nameOf(group);
+    const run = () => this.#delete(group);
+    return [{ action: "delete", group, name, limitMs: STEP_MS, run }];
   }
 
   #isDue(failedAt: number | undefined, pauseMs: number): boolean {
     return failedAt === undefined || this.#now - failedAt >= pauseMs;
   }
 
-  /**
-   * Returns the groups whose data this host must delete, because the catalog
-   * records their fate. A witness deletes whatever a current list omits.
-   */
-  #findDeleted(isCurrent: boolean): GroupId[] {
-    const { entries, unlisted } = this.#backlog;
-    const known = new Set([...entries.values()].map(numberOf));
-    return [...unlisted].filter((group) => {
-      if (this.drafts.building.has(group)) return false;
-      const fate = this.entries.fateOf(group);
-      if (isFinal(fate)) return true;
-      if (!isCurrent) return false;
-      if (fate !== undefined) return true;
-      // A witness has no data from which a lost group could be recovered.
-      if (this.#witnessList !== undefined) return true;
-      if (known.has(group) || !this.options.host.hasGroup(group)) return false;
-      this.#report(
-        `unlisted group ${group}`,
-        {
-          name: null,
-          message:
-            `Keeping the data of group ${group}, because the catalog neither lists it nor records its deletion`,
-          cause: undefined,
-        },
-        () => unlisted.has(group),
-      );
-      return false;
-    });
-  }
-
   async #delete(group: GroupId): Promise<void> {
     const { host } = this.options;
     const running = this.#running.get(group);
     const { announced, member, name } = running ?? {};
-    if (running !== undefined) this.#unsettled.delete(running);
+    if (running !== undefined) this.#members.delete(running);
     this.#running.delete(group);
     announced?.abort();
     try {
       // Ignore a machine that fails to close, because its member has still stopped.
       await member?.discard().catch(noop);
-      await this.options.host.destroyGroup(group, { wholeGroup: true });
+      await host.destroyGroup(group, { wholeGroup: true });
       this.#undeleted.delete(group);
       this.#logDeletion(group);
       host.directory.deleteName(group);
@@ -642,7 +586,7 @@ export class LocalGroups {
       this.#undeleted.set(group, this.#now);
       if (!isFirst) return;
       const isOngoing = () => this.#undeleted.has(group);
-      this.reportFailure("delete", name ?? group, error, isOngoing);
+      this.problems.reportFailure("delete", name ?? group, error, isOngoing);
       await sleep(RETRY_MS, { clock: host.clock, signal: this.ended });
       if (!this.ended.aborted) await this.#delete(group);
     }
@@ -666,7 +610,7 @@ export class LocalGroups {
     } catch (error) {
       this.#unstarted.set(group, this.#now);
       const isOngoing = () => this.#unstarted.has(group);
-      this.reportFailure("start", name, error, isOngoing);
+      this.problems.reportFailure("start", name, error, isOngoing);
     }
   }
 
@@ -676,7 +620,6 @@ export class LocalGroups {
     machine?: ExtendedMachine<unknown, unknown, unknown, unknown, unknown>,
   ): Promise<void> {
     const { catalog, groupOptions, host, moved, newMachine } = this.options;
-    // Never bootstrap an active group again: it would start empty.
     const first = members === undefined
       ? { join: true, members: moved }
       : { members, ...GUARDED_BOOTSTRAP };
@@ -689,7 +632,7 @@ export class LocalGroups {
         ...groupOptions?.(name),
         ...own,
       }) as LocalGroup;
-      this.#running.set(group, { name, member, machine });
+      this.#running.set(group, { name, member, machine, phase: "started" });
       this.#unstarted.delete(group);
       if (this.ended.aborted) return this.#stopWithCatalog(member);
       const isNew = members !== undefined;
@@ -700,210 +643,28 @@ export class LocalGroups {
   }
 
   /** Returns true if a stale read would find a restored group empty. */
-  #isLoading(entry: CatalogEntry): boolean {
+  #isLoading(entry: CatalogEntry | undefined): boolean {
     const member = this.findMember(entry);
-    return entry.stage === "active" && entry.isRestored === true &&
+    return entry?.stage === "active" && entry.isRestored === true &&
       member?.appliedIndex === 0;
   }
 
   /** Keeps a group's members in sync from now on, and calls `onStart` if it serves. */
-  #announce(entry: CatalogEntry): void {
-    if (!isPermanent(entry) || this.#isLoading(entry)) return;
-    const running = this.#running.get(entry.group);
-    if (running === undefined || running.isPermanent) return;
-    // A recovery may have lost the fence, while the destination serves the group.
-    if (moveOf(entry) && !running.member.status().fenced) return;
-    running.isPermanent = true;
-    this.#unsettled.add(running);
-    this.#unsettledAt = Math.min(this.#unsettledAt, this.#now + RETRY_MS);
-    if (entry.stage === "unclaimed") return;
+  #adopt(running: Running, phase: "adopted" | "serving"): void {
+    running.phase = phase;
+    this.#members.add(running);
+    if (phase !== "serving") return;
     const { machine, member, name } = running;
     const { signal } = running.announced = new AbortController();
     try {
       this.options.onStart?.({ name, member, machine, signal });
     } catch (error) {
-      this.reportFailure(
-        "call onStart for",
-        name,
-        error,
-        () => !signal.aborted,
-      );
+      const isOngoing = () => !signal.aborted;
+      this.problems.reportFailure("call onStart for", name, error, isOngoing);
     }
-  }
-
-  /** Proposes the next stage of an entry in the background, if it is due. */
-  #advance(entry: CatalogEntry): void {
-    // A move's fence waits for the group's quorum, and must not block a deletion.
-    const key = `${entry.stage === "active" ? "move" : "change"} ${entry.name}`;
-    this.#reportIfStuck(entry);
-    if (this.#proposing.has(key)) return;
-    this.#proposing.add(key);
-    const { clock } = this.options.host;
-    // The commands are conditional, so any host can repeat them after a
-    // failure.
-    void this.#proposeNext(entry).catch(() => false).then(async (isOk) => {
-      if (!isOk) await sleep(RETRY_MS, { clock, signal: this.ended });
-      this.#proposing.delete(key);
-    });
-  }
-
-  #reportIfStuck(entry: CatalogEntry): void {
-    const since = this.#pendingSince.get(entry) ?? this.#now;
-    this.#pendingSince.set(entry, since);
-    // A large backup can take minutes to load, and its call has a time limit.
-    const isStuck = entry.stage !== "restoring" && this.#now - since > STUCK_MS;
-    const message = entry.stage === "unclaimed"
-      ? describeUnclaimed(entry)
-      : isStuck && describePending(entry);
-    if (!message) return;
-    this.#report(
-      `unfinished change of ${JSON.stringify(entry.name)}`,
-      { name: ownerOf(entry), message, cause: undefined },
-      () => this.entries.all.get(entry.name) === entry,
-    );
-  }
-
-  /** Returns false if the catalog is full. */
-  async #proposeNext(entry: CatalogEntry): Promise<boolean> {
-    if (entry.stage === "active") {
-      // The mover may have died, or a recovery may have lost the fence.
-      if (entry.move) await this.findMember(entry)?.fence("move");
-      return true;
-    }
-    const { catalog } = this.options;
-    const failed = await this.#startFailures.find(entry);
-    const member = this.findMember(entry);
-    const absent = accessOf(catalog)?.core.absent ?? [];
-    const status = { ...catalog.status(), absent };
-    let command = nextStep(entry, status, member?.status(), failed);
-    const number = numberOf(entry) ?? 0;
-    if (this.#stored.has(number) && this.entries.isMissedByRecovery(entry)) {
-      command = lateRescue(entry, number);
-    } else if (isDraft(entry)) {
-      // Stop if the draft has changed during the `await`. If it was promoted,
-      // the code below would fence it as the old group.
-      if (this.entries.all.get(entry.name) !== entry) return true;
-      // Leadership may have passed from the builder to this host.
-      const group = groupOf(entry) ?? 0;
-      if (member?.status().conf.voters.length !== 1) {
-        this.reconcileMembersOf(group);
-      }
-      const target = this.entries.all.get(publicName(entry.name));
-      command = await this.drafts.nextStep(
-        entry,
-        target,
-        (one) => this.findMember(one),
-      );
-    } else if (command && this.entries.predatesRecovery(entry)) {
-      command = withdrawal(entry);
-    } else if (entry.stage === "deleted") command = this.removalOf(entry);
-    else if (entry.stage === "deleting" && member !== undefined) {
-      // Only the group's own quorum can fence it. Its voters may differ from
-      // the catalog's, and may be partitioned from them.
-      await member.fence();
-      command = this.removalOf(entry);
-    } else if (member !== undefined && command !== undefined) {
-      // Record the name before any write, so that a recovery can identify the
-      // data without the catalog.
-      if (hasBootstrapped(member.status())) await member.recordName(entry.name);
-    }
-    if (command === undefined) return true;
-    return await catalog.propose(command).then(() => true, (error) => {
-      if (isRaftError(error, "storeFull")) return false;
-      throw error;
-    });
-  }
-
-  /** Returns the command that ends the deletion of an entry. */
-  removalOf(entry: CatalogEntry): KvCommand {
-    return removal(entry, this.entries.all.get(draftOf(entry.name)));
-  }
-
-  /** Returns the time until the members have to be checked again. */
-  #reconcileMembers(isCurrent: boolean): number {
-    const isGone = isRemoved(this.options.catalog.status());
-    if (!isCurrent && !isGone) return CHECK_MS;
-    const now = this.#now;
-    if (now >= this.#membersAt) {
-      for (const running of this.#running.values()) {
-        // A removed host never learns that a group became active, so it
-        // reconciles unannounced groups too.
-        if (running.isPermanent || isGone) this.#unsettled.add(running);
-      }
-      this.#membersAt = now + CHECK_MS;
-      this.#unsettledAt = now;
-    }
-    if (now >= this.#unsettledAt) {
-      if (this.#running.size > 0) void this.#startFailures.checkWitnesses();
-      for (const group of this.#unsettled) {
-        if (this.#members.reconcile(group)) this.#unsettled.delete(group);
-      }
-      this.#unsettledAt = this.#unsettled.size > 0 ? now + RETRY_MS : Infinity;
-    }
-    return Math.min(this.#membersAt, this.#unsettledAt) - now;
   }
 
   get #now(): number {
     return this.options.host.clock.now();
-  }
-
-  reportFailure(
-    action: string,
-    group: string | GroupId,
-    cause: unknown,
-    isOngoing: () => boolean,
-  ): void {
-    if (isRaftError(cause, "stopped")) return;
-    const step = `${action} group ${JSON.stringify(group)}`;
-    const name = typeof group === "string" ? group : null;
-    const message = `Cannot ${step}: ${messageOf(cause)}`;
-    this.#report(`failure to ${step}`, { name, message, cause }, isOngoing);
-  }
-
-  #reportOverdue(step: GroupStep): void {
-    const { action, group, limitMs, name = null } = step;
-    const verb = action === "start" ? "starting" : "deleting";
-    const which = `${verb} group ${JSON.stringify(name ?? group)}`;
-    const message =
-      `Still ${which}: it is taking more than ${limitMs} ms. This is normal for a large group. Otherwise, check its state machine and the disk`;
-    this.#report(
-      // During a restore, two groups have the same name.
-      `delay in ${which}, number ${group}`,
-      { name, message, cause: new RaftError("timeout", message) },
-      () => step.state === "overdue",
-    );
-  }
-
-  #listProblems(): Problem[] {
-    for (const [step, { isOngoing }] of this.#failures) {
-      if (!isOngoing()) this.#failures.delete(step);
-    }
-    return [...this.#failures].map(([subject, { message }]) => ({
-      code: "catalogBlocked",
-      subject,
-      message,
-    }));
-  }
-
-  /**
-   * Reports a problem, unless the step failed with the same message before. A
-   * step may fail every second.
-   */
-  #report(
-    step: string,
-    problem: CatalogProblem,
-    isOngoing: () => boolean,
-  ): void {
-    const { host, onProblem } = this.options;
-    const { message } = problem;
-    const isKnown = this.#failures.get(step)?.message === message;
-    this.#failures.set(step, { message, isOngoing });
-    if (isKnown) return;
-    host.problems.review();
-    try {
-      onProblem?.(problem);
-    } catch {
-      // Already logged. A faulty callback must not affect other groups.
-    }
   }
 }

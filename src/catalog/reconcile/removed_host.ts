@@ -10,37 +10,26 @@
  */
 import * as z from "zod/mini";
 import type { GroupStatus } from "../../contracts/status.ts";
-import type { GroupId } from "../../core/types.ts";
 import type { GroupHost } from "../../host/raft_group.ts";
 import { noop } from "../../util/tasks.ts";
 import { type CatalogEntry, ownerOf } from "../list/entries.ts";
-import type { WantedMembers } from "./group_members.ts";
 
 /** Asks a host for an {@linkcode Overview}. */
 export const OVERVIEW = "balsa.catalog.overview";
 const RESPONSE_MS = 2_000;
 
 /** An up-to-date host's view of the catalog. */
-export interface Overview extends WantedMembers {
-  readonly clusterId: number;
-  /** Includes groups that are bootstrapping or waiting to be fenced. */
-  readonly groups: readonly {
-    readonly name: string;
-    readonly group: GroupId;
-    /** False once the group is known to work without the removed hosts. */
-    readonly mayNeedRemovedHost: boolean;
-  }[];
-}
+export type Overview = z.infer<typeof SCHEMA>;
 
-const SCHEMA: z.ZodMiniType<Overview> = z.object({
+const SCHEMA = z.object({
   clusterId: z.int(),
-  groups: z.array(
-    z.object({
-      name: z.string(),
-      group: z.int(),
-      mayNeedRemovedHost: z.boolean(),
-    }),
-  ),
+  /** Includes groups that are bootstrapping or waiting to be fenced. */
+  groups: z.array(z.object({
+    name: z.string(),
+    group: z.int(),
+    /** False once the group is known to work without the removed hosts. */
+    mayNeedRemovedHost: z.boolean(),
+  })),
   removed: z.array(z.int()),
   members: z.array(z.object({
     id: z.int(),
@@ -63,7 +52,7 @@ export function toOverview(
   }));
   const own = members.map(({ id, address, role }) => ({ id, address, role }));
   const { clusterId, removed } = conf;
-  return { clusterId, groups, members: own, removed };
+  return { clusterId, groups, members: own, removed: [...removed] };
 }
 
 /** Fetches an overview from any host of this cluster that knows of the removal. */
@@ -85,4 +74,23 @@ export async function askForOverview(
       conf.voters.length === 0 || one?.clusterId === conf.clusterId
     )
     .find((overview) => overview?.removed.includes(id));
+}
+
+/**
+ * Returns true if a group whose data a removed host has may still depend on it.
+ *
+ * @param own The status of the host's member, if it has started.
+ * @param listed The group in the overview, or `null` if the overview omits it.
+ * `undefined` until the host has an overview.
+ */
+export function needsRemovedHost(
+  own: Pick<GroupStatus, "lastIndex" | "stopped"> | undefined,
+  listed: { readonly mayNeedRemovedHost: boolean } | null | undefined,
+): boolean {
+  if (listed === null) return false;
+  // A member with an empty log cannot have been promoted to voter.
+  if (own?.stopped?.code === "removed" || own?.lastIndex === 0) return false;
+  // A member that has failed cannot learn of its removal, but may have the only
+  // copy of the data. So the remaining hosts have to release it.
+  return own?.stopped === null || listed?.mayNeedRemovedHost !== false;
 }

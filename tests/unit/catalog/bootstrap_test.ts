@@ -3,8 +3,11 @@ import { assertEquals } from "@std/assert";
 import { it } from "node:test";
 import type { GroupStatus, MemberStatus } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
-import { nextStep } from "../../../src/catalog/reconcile/bootstrap.ts";
-import { activation, attempt } from "../../../src/catalog/list/changes.ts";
+import {
+  hasBootstrapped,
+  nextAttempt,
+} from "../../../src/catalog/reconcile/bootstrap.ts";
+import { attempt } from "../../../src/catalog/list/changes.ts";
 import { sleep, until } from "../../support/waiting.ts";
 import {
   addressOf,
@@ -49,7 +52,7 @@ it("the leader picks the reachable voters if they form a majority", () =>
   withLeader((leader) => {
     const entry = { ...NAME, stage: "requested" } as const;
     const step = (status: GroupStatus, absent: number[] = []) =>
-      nextStep(entry, { ...status, absent }, undefined);
+      nextAttempt(entry, { ...status, absent });
     const silent = { lastContactMs: 60_000, state: "probe" } as const;
     const quiesced = { ...silent, state: "replicate" } as const;
     assertEquals(step(leader(quiesced)), attempt(entry, membersOf(1, 2, 3)));
@@ -62,17 +65,8 @@ it("the leader picks the reachable voters if they form a majority", () =>
 
 it("a group becomes active only when all its initial members have data", () =>
   withLeader((leader) => {
-    const members = membersOf(1, 2, 3);
-    const entry = {
-      ...NAME,
-      stage: "bootstrapping",
-      group: 9,
-      members,
-    } as const;
-    const catalog = { ...leader({}), absent: [] };
-    const step = (own: GroupStatus) => nextStep(entry, catalog, own);
-    assertEquals(step(leader({ matchIndex: 0 })), undefined);
-    assertEquals(step(leader({})), activation(entry, 9));
+    assertEquals(hasBootstrapped(leader({ matchIndex: 0 })), false);
+    assertEquals(hasBootstrapped(leader({})), true);
   }));
 
 it("a new group elects its leader without an election timeout", () =>

@@ -4,9 +4,9 @@ import { describe, it } from "node:test";
 import { type GroupStatus, RaftError } from "@balsa/raft";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import {
-  GroupMembers,
+  MemberSync,
   type NamedMember,
-} from "../../../src/catalog/reconcile/group_members.ts";
+} from "../../../src/catalog/reconcile/member_sync.ts";
 import {
   askForOverview,
   toOverview,
@@ -308,13 +308,13 @@ function withStatuses(
   });
 }
 
-function membersFor(wanted: GroupStatus): GroupMembers {
+function membersFor(wanted: GroupStatus): MemberSync {
   const address = addressOf(1);
-  return new GroupMembers({
+  return new MemberSync({
     address,
     clock: performance,
     catalog: () => wanted,
-    onError() {},
+    problems: { reportFailure() {} },
   });
 }
 

@@ -27,8 +27,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "–",
     what: "a host bootstraps a deleted group while it replays old lists",
     patches: [{
-      find: `return isCurrent && entry.members.some(`,
-      replace: `return entry.members.some(`,
+      find: `return isCurrent && isChosen`,
+      replace: `return isChosen`,
     }],
   },
   {
@@ -36,8 +36,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "–",
     what: "a host starts a deleted group while it replays old lists",
     patches: [{
-      find: `return isCurrent || host.hasGroup(entry.group);`,
-      replace: `return true;`,
+      find: `return isCurrent || hasData ? start : WAIT;`,
+      replace: `return start;`,
     }],
   },
   {
@@ -54,8 +54,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "–",
     what: "a program gets a group that the leader can still give up",
     patches: [{
-      find: `!isPermanent(entry) || this.#isLoading(entry)`,
-      replace: `!("group" in entry) || this.#isLoading(entry)`,
+      find: `!isPermanent(entry) || isLoading`,
+      replace: `isLoading`,
     }],
   },
   {
@@ -73,8 +73,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what:
       "a host deletes every group that is missing from its version of the list",
     patches: [{
-      find: `if (isFinal(fate)) return true;`,
-      replace: `if (group > 0) return true;`,
+      find: `if (isFinal(fate)) return { type: "delete" };`,
+      replace: `return { type: "delete" };`,
     }],
   },
   {
@@ -82,8 +82,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "–",
     what: "a host stops a deleted group, but keeps its data",
     patches: [{
-      find:
-        `await this.options.host.destroyGroup(group, { wholeGroup: true });`,
+      find: `await host.destroyGroup(group, { wholeGroup: true });`,
       replace: ``,
     }],
   },
@@ -93,7 +92,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "–",
     what: "a name becomes free while its group still has a quorum",
     patches: [{
-      find: `await member.fence();`,
+      find: `await this.#memberOf(entry).fence();`,
       replace: ``,
     }],
   },
@@ -359,8 +358,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "–",
     what: "a host that lags gives its groups old members",
     patches: [{
-      find: `return ready && own?.address`,
-      replace: `return own?.address`,
+      find: `isCurrent = ready && own?.address`,
+      replace: `isCurrent = own?.address`,
     }],
   },
   {
@@ -430,8 +429,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "–",
     what: "a program gets a restored group before its data",
     patches: [{
-      find: ` || this.#isLoading(entry)`,
-      replace: ``,
+      find: `!isPermanent(entry) || isLoading`,
+      replace: `!isPermanent(entry)`,
     }],
   },
   {
@@ -440,8 +439,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "–",
     what: "a builder starts a draft whose data is incomplete",
     patches: [{
-      find: `isCurrent && entry.builder !== catalog.id`,
-      replace: `isCurrent && !this.drafts.building.has(entry.group)`,
+      find: `isCurrent && entry.builder !== id`,
+      replace: `isCurrent && !state.isBuilding`,
     }],
   },
   {

@@ -63,8 +63,8 @@ const BUGS: readonly Bug[] = [
       find: `section.fence !== "move" || `,
       replace: ``,
     }, {
-      find: `if (entry.move) await this.findMember`,
-      replace: `if (entry.isCanceled) await this.findMember`,
+      find: `return entry.move && own ?`,
+      replace: `return entry.isCanceled && own ?`,
     }, {
       find: `entry.move && !member?.status().fenced ? undefined : member`,
       replace: `member`,

@@ -12,18 +12,18 @@ const BUGS: readonly Bug[] = [
     what:
       "a host that replays an old list deletes the groups that are drafts in it",
     patches: [{
-      find: `if (isFinal(fate)) return true;`,
-      replace: `if (isFinal(fate)) return true;
-      if (known.has(group) && !isCurrent) return true;`,
+      find: `if (isFinal(fate)) return { type: "delete" };`,
+      replace:
+        `if (isFinal(fate) || isEnding && !isCurrent) return { type: "delete" };`,
     }, {
       find: `if (isDraftStage && predatesRecovery) {`,
       replace:
         `if (isDraftStage && (predatesRecovery || this.isRecovered?.())) {`,
     }, {
-      find: `    this.#members = new GroupMembers({`,
+      find: `    this.#members = new MemberSync({`,
       replace:
         `    this.entries.isRecovered = () => options.host.records.isRecovered && !this.#isCurrent;
-    this.#members = new GroupMembers({`,
+    this.#members = new MemberSync({`,
     }],
   },
   {
@@ -136,7 +136,7 @@ const BUGS: readonly Bug[] = [
     id: "group-stores-no-name",
     what: "a recovery takes a created group for one that never served",
     patches: [{
-      find: `await member.recordName(entry.name);`,
+      find: `await this.#memberOf(entry).recordName(entry.name);`,
       replace: `{}`,
     }],
   },
@@ -160,8 +160,7 @@ const BUGS: readonly Bug[] = [
     id: "pending-work-is-hidden",
     what: "no problem shows a change that cannot finish",
     patches: [{
-      find: `    this.#reportIfStuck(entry);
-`,
+      find: `this.problems.reportIfStuck(entry, isOngoing);`,
       replace: ``,
     }],
   },
@@ -169,10 +168,8 @@ const BUGS: readonly Bug[] = [
     id: "removed-host-leaves-a-failed-group",
     what: "a removed host exits although it has the data of a failed group",
     patches: [{
-      find:
-        `if (status?.stopped === null || entry?.mayNeedRemovedHost !== false) {`,
-      replace:
-        `if (status?.stopped === null || !status && entry?.mayNeedRemovedHost !== false) {`,
+      find: `own?.stopped === null || listed?.mayNeedRemovedHost`,
+      replace: `own?.stopped === null || !own && listed?.mayNeedRemovedHost`,
     }],
   },
   {
@@ -224,8 +221,8 @@ const BUGS: readonly Bug[] = [
     hazard: "H87",
     what: "a creation that began before a recovery reuses a group number",
     patches: [{
-      find: `command && this.entries.predatesRecovery(entry)`,
-      replace: `command === null`,
+      find: `if (predatesRecovery) return propose(changes.withdrawal(entry));`,
+      replace: ``,
     }],
   },
   {
