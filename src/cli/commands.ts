@@ -314,7 +314,7 @@ const GROUP_COMMANDS: Commands = {
     help: "back up one group and verify the backup",
     flags: [CONSISTENCY, ...HOST_FLAGS],
     examples: ["acme acme.backup"],
-    run: tool("groupBackup"),
+    run: tool("runGroupBackup"),
   },
   "groups restore": {
     takes: "NAME FILE",
@@ -349,7 +349,7 @@ const GROUP_COMMANDS: Commands = {
       "acme monday.backup --replace --timers keep",
       "acme-copy monday.backup --from acme --timers drop",
     ],
-    run: tool("groupRestore"),
+    run: tool("runGroupRestore"),
   },
   "groups move": {
     takes: "NAME",
@@ -385,7 +385,7 @@ const GROUP_COMMANDS: Commands = {
     ],
     notes: `--endpoint is the source. The TLS flags apply to both clusters.
 The group refuses all calls until the move is finished or canceled.`,
-    run: tool("groupMove"),
+    run: tool("runGroupMove"),
   },
 };
 
@@ -448,7 +448,7 @@ name and the join option, so that a wrong --data cannot bootstrap an empty
 cluster. With a large backup, it can be faster to restore it on every server and
 list them all in --members. Members without IDs are numbered from 1 in the sorted
 order of their addresses.`,
-  run: tool("restore"),
+  run: tool("runRestore"),
 };
 
 const DATA_COMMANDS: Commands = {
@@ -473,14 +473,14 @@ const DATA_COMMANDS: Commands = {
     help: "back up all groups and verify the backup",
     flags: [CONSISTENCY, ...HOST_FLAGS],
     examples: ["monday.backup", "monday.backup --consistency stale"],
-    run: tool("backup"),
+    run: tool("runBackup"),
   },
   "verify-backup": {
     takes: "FILE",
     help: "check all data in a backup",
     flags: [JSON_FORM],
     examples: ["monday.backup"],
-    run: tool("verifyBackup"),
+    run: tool("runVerifyBackup"),
   },
   restore: RESTORE,
   "clear-client": {
@@ -501,7 +501,7 @@ const DIRECTORY_COMMANDS: Commands = {
     examples: ["data/member-1", "data/member-1/raft.db"],
     notes:
       "The member of a database file must be stopped. Deno KV needs Deno with --unstable-kv.",
-    run: tool("inspect"),
+    run: tool("runInspect"),
   },
   verify: {
     takes: "DIR",
@@ -509,7 +509,7 @@ const DIRECTORY_COMMANDS: Commands = {
     flags: [JSON_FORM],
     examples: ["data/member-1"],
     notes: "The exit code is 1 if any file is damaged.",
-    run: tool("verify"),
+    run: tool("runVerify"),
   },
   dump: {
     takes: "PATH",
@@ -529,14 +529,14 @@ const DIRECTORY_COMMANDS: Commands = {
       JSON_FORM,
     ],
     examples: ["data/member-1", "data/member-1 --group 2 --from 10 --to 20"],
-    run: tool("dump"),
+    run: tool("runDump"),
   },
   repair: {
     takes: "DIR",
     help: "discard damaged data and all later log entries",
     flags: [YES, JSON_FORM],
     examples: ["data/member-1", "data/member-1 --yes"],
-    run: tool("repair"),
+    run: tool("runRepair"),
   },
   "force-new-cluster": {
     takes: "PATH",
@@ -576,7 +576,7 @@ const DIRECTORY_COMMANDS: Commands = {
       JSON_FORM,
     ],
     examples: ["data/member-3 --id 4 --deployment orders-2"],
-    run: tool("force"),
+    run: tool("runForce"),
   },
 };
 
@@ -713,7 +713,7 @@ statements after BEGIN are queued, and run when you enter COMMIT or ROLLBACK.`,
       `The backup must come from a database opened with openDatabase(). FILE is
 created only after all checksums in the backup have been verified. Like
 replicated SQLite, this command is experimental.`,
-    run: tool("exportSqlite"),
+    run: tool("runExportSqlite"),
   },
 };
 

@@ -7,37 +7,16 @@ import { describeIoError } from "../../storage/common/errors.ts";
 import { isRaftError } from "../contracts/errors.ts";
 import { ToolError } from "../recovery/tool_error.ts";
 import { isInstance } from "../util/realm.ts";
-import {
-  runBackup,
-  runExportSqlite,
-  runGroupBackup,
-  runGroupMove,
-  runGroupRestore,
-  runRestore,
-  runVerifyBackup,
-} from "./backup_commands.ts";
+import * as backup from "./backup_commands.ts";
 import type { Invocation } from "./command.ts";
 import { type CliExitCode, EXIT, ExitError } from "./exit.ts";
-import { runDump, runInspect, runVerify } from "./inspect_commands.ts";
-import { runForce, runRepair } from "./recovery_commands.ts";
+import * as inspect from "./inspect_commands.ts";
+import * as recovery from "./recovery_commands.ts";
 
-/** Names a command for {@linkcode runTool}. */
-export type ToolName = keyof typeof TOOLS;
+/** The name of a function that runs a command. */
+export type ToolName = Extract<keyof typeof TOOLS, `run${string}`>;
 
-const TOOLS = {
-  backup: runBackup,
-  dump: runDump,
-  exportSqlite: runExportSqlite,
-  force: runForce,
-  groupBackup: runGroupBackup,
-  groupMove: runGroupMove,
-  groupRestore: runGroupRestore,
-  inspect: runInspect,
-  repair: runRepair,
-  restore: runRestore,
-  verify: runVerify,
-  verifyBackup: runVerifyBackup,
-};
+const TOOLS = { ...backup, ...inspect, ...recovery };
 
 /** @throws {ExitError} If the command fails. */
 export async function runTool(
