@@ -106,19 +106,15 @@ export async function runGroupRestore(call: Invocation): Promise<CliExitCode> {
   }
   // A key derived from the file would ignore a deliberate second restore.
   const key = flags.get("idempotency-key") ?? crypto.randomUUID();
-  const [from, timers] = [flags.get("from"), flags.get("timers")];
-  const begin = jsonPost({
+  const options = {
     bytes,
-    from,
-    timers,
+    from: flags.get("from"),
+    timers: flags.get("timers"),
     replace: flags.has("replace"),
     force: flags.has("force"),
-  });
-  const begun = await servers.read(
-    `/groups/${encodeURIComponent(name)}/restore`,
-    uploadSchema,
-    { ...begin, headers: { ...begin.headers, "idempotency-key": key } },
-  );
+  };
+  const route = `/groups/${encodeURIComponent(name)}/restore`;
+  const begun = await servers.read(route, uploadSchema, jsonPost(options, key));
   servers.pin();
   let offset = 0;
   const send = (signal: AbortSignal) =>

@@ -160,8 +160,7 @@ const STATE_COMMANDS: Commands = {
     help: "exit with 0 if a member is ready, and with 1 otherwise",
     flags: [
       { ...WAIT, help: "how long to wait until a member is ready (0)" },
-      JSON_FORM,
-      ...CONNECTION,
+      ...HOST_FLAGS,
     ],
     examples: ["", "--wait 30s && ./import.sh"],
     notes:
@@ -171,7 +170,7 @@ const STATE_COMMANDS: Commands = {
   events: {
     takes: "",
     help: "print recent events, such as leader changes",
-    flags: [JSON_FORM, ...CONNECTION],
+    flags: HOST_FLAGS,
     examples: [""],
     run: showEvents,
   },

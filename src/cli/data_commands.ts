@@ -93,12 +93,9 @@ export async function runCall(call: Invocation): Promise<CliExitCode> {
   const [name, input] = call.args;
   const [kind, caller] = [call.flags.get("kind"), call.flags.get("caller")];
   const { servers } = call;
-  const request = jsonPost({ name, kind, caller, input: parseJson(input) });
+  const request = { name, kind, caller, input: parseJson(input) };
   const send = (key?: string) =>
-    servers.read("/data/call", callResultSchema, {
-      ...request,
-      headers: { ...request.headers, ...key && { "idempotency-key": key } },
-    });
+    servers.read("/data/call", callResultSchema, jsonPost(request, key));
   const given = call.flags.get("idempotency-key");
   if (given === "") throw usage("Cannot call: --idempotency-key is empty");
   const key = given ?? crypto.randomUUID();
