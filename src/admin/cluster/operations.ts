@@ -8,6 +8,7 @@ import { ISSUED_ABOVE } from "../../catalog/list/entries.ts";
 import { isRaftError, messageOf } from "../../contracts/errors.ts";
 import type { MemberStatus } from "../../contracts/status.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
+import { addCount } from "../../util/maps.ts";
 import { type HostView, isWitness } from "./host_view.ts";
 import type { AdminSettings } from "../options.ts";
 import {
@@ -60,8 +61,8 @@ export class Operations {
   readonly #snapshot: PeerOperation<null, SnapshotBody>;
   readonly #purge: PeerOperation<null, number[]>;
   readonly #isPurging: PeerOperation<null, boolean>;
-  /** One item for each purge that runs on this host. */
-  readonly #purges = new Set<{ readonly group: number }>();
+  /** The number of purges that run on this host, by group. */
+  readonly #purges = new Map<number, number>();
 
   constructor(view: HostView, { timeoutMs }: AdminSettings) {
     this.#view = view;
@@ -94,18 +95,16 @@ export class Operations {
       output: z.array(z.int()),
       changes: true,
       run: (member) => {
-        const purge = { group: member.group };
-        this.#purges.add(purge);
+        addCount(this.#purges, member.group, 1);
         return this.#purgeHere(member).finally(() =>
-          this.#purges.delete(purge)
+          addCount(this.#purges, member.group, -1)
         );
       },
     });
     this.#isPurging = shareOperation(view, "purging", {
       input: z.null(),
       output: z.boolean(),
-      run: ({ group }) =>
-        [...this.#purges].some((purge) => purge.group === group),
+      run: ({ group }) => this.#purges.has(group),
     });
   }
 

@@ -24,16 +24,7 @@ import type {
 export type ReportedMember = Omit<PlannedMember, "permanent" | "reason">;
 
 /** The state of a group, as reported by a ready member. */
-export interface ReportedGroup {
-  readonly group: number;
-  readonly name?: string | undefined;
-  /**
-   * The non-witness voters, identified by their host's id in the first group,
-   * or by address if the host has no such id.
-   */
-  readonly voters: readonly (number | string)[];
-  readonly hasWitness?: boolean | undefined;
-}
+export type ReportedGroup = z.infer<typeof readinessSchema>["groups"][number];
 
 /** The machine versions of the ready voters, by group and then by host. */
 type VoterVersions = Map<number, Map<number, number>>;
@@ -52,6 +43,10 @@ const readinessSchema = z.object({
   groups: z.array(z.object({
     group: z.int(),
     name: z.string().optional(),
+    /**
+     * The non-witness voters, identified by their host's id in the first group,
+     * or by address if the host has no such id.
+     */
     voters: z.array(z.union([z.int(), z.string()])).readonly(),
     hasWitness: z.boolean().optional(),
   })),

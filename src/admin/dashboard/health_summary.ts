@@ -4,6 +4,8 @@
  *
  * @module
  */
+import type { NamedGroup } from "../../util/describe_groups.ts";
+import { nameMembers } from "../../util/wording.ts";
 import type { Report } from "./report.ts";
 
 /** The health summary at the top of the dashboard. */
@@ -20,9 +22,7 @@ export interface HealthSummary {
 }
 
 /** What a dashboard shows of a group. */
-export interface GroupView {
-  readonly group: number;
-  readonly name?: string | undefined;
+export interface GroupView extends NamedGroup {
   readonly leader: number | null;
 }
 
@@ -122,7 +122,7 @@ export function summarizeHealth(
   for (const id of pages) {
     advice.push(
       `Open the page of member ${id}, the leader. It shows the state of ${
-        formatMembers(unknown)
+        nameMembers(unknown)
       }.`,
     );
   }
@@ -137,7 +137,7 @@ export function summarizeHealth(
     title: found.length > 0
       ? `Writes work, but ${formatList(found)}.`
       : unknown.length > 0
-      ? `Writes work. The state of ${formatMembers(unknown)} is unknown.`
+      ? `Writes work. The state of ${nameMembers(unknown)} is unknown.`
       : length === 1
       ? "Writes work. The only member is running."
       : `Writes work. All ${length} members are running.`,
@@ -165,9 +165,9 @@ function findOutages(members: readonly MemberHealth[]): Diagnosis {
     const ids = idsIn(members, state);
     if (ids.length === 0) continue;
     found.push(
-      `${formatMembers(ids)} ${ids.length === 1 ? "is" : "are"} ${what}`,
+      `${nameMembers(ids)} ${ids.length === 1 ? "is" : "are"} ${what}`,
     );
-    advice.push(todo.replaceAll("$", formatMembers(ids)));
+    advice.push(todo.replaceAll("$", nameMembers(ids)));
   }
   return { found, advice };
 }
@@ -198,7 +198,7 @@ function describeLostQuorum(
     member.state === "Unreachable" || member.leader !== null
   ).map(({ id }) => id);
   if (leader === null && apart.length >= needed) {
-    const names = formatMembers(apart);
+    const names = nameMembers(apart);
     const [are, them] = apart.length === 1 ? ["is", "it"] : ["are", "them"];
     const title =
       `Writes do not work here: member ${self} cannot reach ${names}.`;
@@ -241,7 +241,7 @@ function checkReleases(
 ): void {
   const ids = idsIn(members, "Wrong release");
   if (ids.length === 0) return;
-  const names = formatMembers(ids);
+  const names = nameMembers(ids);
   found.push(`${names} cannot use the stored data`);
   advice.push(
     `Deploy a compatible release on ${names}.`,
@@ -257,15 +257,15 @@ function checkReadiness(
     const ids = idsIn(members, state);
     if (ids.length === 0) continue;
     const [are, have] = ids.length === 1 ? ["is", "has"] : ["are", "have"];
-    found.push(`${formatMembers(ids)} ${are} ${state.toLowerCase()}`);
+    found.push(`${nameMembers(ids)} ${are} ${state.toLowerCase()}`);
     advice.push(
       `Do not stop any other member until ${
-        formatMembers(ids)
+        nameMembers(ids)
       } ${have} caught up.`,
     );
     if (state === "Not ready") {
       advice.push(
-        `If this lasts, check the disk and the load of ${formatMembers(ids)}.`,
+        `If this lasts, check the disk and the load of ${nameMembers(ids)}.`,
       );
     }
     for (const { id, unready } of members) {
@@ -283,7 +283,7 @@ function listProblems(members: readonly MemberHealth[]): string[] {
   const texts = new Set(members.flatMap(({ problems }) => problems));
   return [...texts].map((text) => {
     const affected = members.filter(({ problems }) => problems.includes(text));
-    return `On ${formatMembers(affected.map(({ id }) => id))}: ${text}.`;
+    return `On ${nameMembers(affected.map(({ id }) => id))}: ${text}.`;
   });
 }
 
@@ -313,10 +313,6 @@ export function isVoter(role: Report["members"][number]["role"]): boolean {
 function idsIn(members: readonly MemberHealth[], state: StateLabel): number[] {
   return members.filter((member) => member.state === state)
     .map(({ id }) => id);
-}
-
-function formatMembers(ids: readonly number[]): string {
-  return `member${ids.length === 1 ? "" : "s"} ${formatList(ids.map(String))}`;
 }
 
 /** Joins texts as in a sentence: "a, b and c". */
