@@ -14,7 +14,6 @@ import {
   FRAME,
   FRAME_HEADER_BYTES,
   type FrameHead,
-  type LogIdentity,
   readFrameHead,
   RECORD,
 } from "../../../storage/wal/format.ts";
@@ -33,6 +32,7 @@ import { crc32 } from "../../codec/checksum.ts";
 import { messageOf } from "../../contracts/errors.ts";
 import { newestConf } from "../../contracts/storage.ts";
 import type { AppliedConf, GroupId, MemberId } from "../../core/types.ts";
+import type { DirectoryOwner } from "../files/data_directory.ts";
 import { intactRecords } from "./intact_records.ts";
 import type { LogReplay } from "./replay.ts";
 import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
@@ -73,8 +73,7 @@ export interface SegmentPlace {
   readonly fileSystem: WalFileSystem;
   readonly path: string;
   readonly sequence: number;
-  readonly identity: LogIdentity;
-  readonly recordSeed: number;
+  readonly identity: DirectoryOwner;
   /** The last frame of the previous segment. `undefined` if it is unknown. */
   readonly before: FrameHead | undefined;
   /** Collects what the intact records reveal about each group. */
@@ -250,12 +249,12 @@ class SegmentScan {
   }
 
   #checkRecords(body: Uint8Array, at: number, head: FrameHead): void {
-    const { recordSeed, replay, traces } = this.#place;
+    const { identity, replay, traces } = this.#place;
     try {
       const records = readRecords(body, 0, body.length);
       for (const record of records) {
         this.#counts.records++;
-        if (!isIntact(record, recordSeed)) {
+        if (!isIntact(record, identity.recordSeed)) {
           const what = record.group === TOMBSTONE_GROUP
             ? "a record of the host's metadata"
             : `a record of group ${record.group}`;
@@ -294,9 +293,9 @@ class SegmentScan {
 
   /** Salvages the intact records of a damaged frame. */
   #salvage(body: Uint8Array, at: number, frame: number): void {
-    const { recordSeed, replay } = this.#place;
+    const { identity, replay } = this.#place;
     if (replay === undefined) return;
-    const { after, before } = intactRecords(body, recordSeed);
+    const { after, before } = intactRecords(body, identity.recordSeed);
     for (const record of before) this.#take(record, at, frame);
     replay.gap();
     for (const record of after) this.#take(record, at, frame);

@@ -276,7 +276,6 @@ async function* verifySegments(
   SegmentReport & { readonly path: string; readonly size: number }
 > {
   const { fileSystem, directory, problems, traces } = place;
-  const { recordSeed } = identity;
   const sequences = listSegments(fileSystem, directory);
   const ends = new Map<string, FrameHead | undefined>();
   let before: FrameHead | undefined;
@@ -291,7 +290,7 @@ async function* verifySegments(
     }
     expected = sequence + 1;
     const path = segmentPath(directory, sequence);
-    const own = { ...place, identity, recordSeed, path, sequence, before };
+    const own = { ...place, identity, path, sequence, before };
     try {
       const report = await checkSegment(own);
       problems.push(...report.problems);

@@ -33,7 +33,6 @@ import type { GroupSource } from "../groups/copy_group.ts";
 import {
   type DirectoryOwner,
   openFrozen,
-  type ReadOnlyLog,
   readOwner,
   rebuildOwner,
 } from "../files/data_directory.ts";
@@ -190,21 +189,6 @@ export function findMemberId(
     registered.find((member) => member.storageId === storageId)?.id;
 }
 
-/**
- * Salvages a log that still opens, in which only entry payloads can be damaged.
- */
-async function open(
-  directory: string,
-  view: FrozenFileSystem,
-): Promise<Readable> {
-  const log = await openFrozen(directory, view);
-  const { owner, storage } = log;
-  const dropped: DroppedData[] = [];
-  const groups = (await readableGroups(log, dropped))
-    .map((stored) => ({ storage, stored }));
-  return { owner, groups, dropped, close: () => storage.close() };
-}
-
 /** Reads a log that does not open, from its intact records and snapshots. */
 async function rebuild(
   directory: string,
@@ -265,14 +249,17 @@ async function findOwner(
 }
 
 /**
+ * Salvages a log that still opens, in which only entry payloads can be damaged.
  * Reads every group and cuts it at its first unreadable entry. This may find
  * more damage than opening the log, which does not read all entries.
  */
-async function readableGroups(
-  { storage, opened }: ReadOnlyLog,
-  dropped: DroppedData[],
-): Promise<StoredGroup[]> {
-  const groups: StoredGroup[] = [];
+async function open(
+  directory: string,
+  view: FrozenFileSystem,
+): Promise<Readable> {
+  const { opened, owner, storage } = await openFrozen(directory, view);
+  const groups: GroupSource[] = [];
+  const dropped: DroppedData[] = [];
   for (const stored of opened.groups) {
     // The snapshot replaces the entries up to its index, even damaged ones.
     const from = Math.max(stored.firstIndex, stored.snapshot.index + 1);
@@ -290,9 +277,9 @@ async function readableGroups(
     }
     const commit = Math.min(stored.hardState.commit, lastIndex);
     const hardState = { ...stored.hardState, commit };
-    groups.push({ ...stored, hardState, lastIndex });
+    groups.push({ storage, stored: { ...stored, hardState, lastIndex } });
   }
-  return groups;
+  return { owner, groups, dropped, close: () => storage.close() };
 }
 
 async function readOneByOne(
