@@ -19,12 +19,8 @@ import type {
   Listening,
   RefusalCode,
 } from "../link/channel.ts";
-import {
-  type HandshakeLimits,
-  Handshakes,
-  listenOn,
-  remoteOf,
-} from "../node/sockets.ts";
+import { type HandshakeLimits, Handshakes } from "../link/timing.ts";
+import { listenOn, remoteOf } from "../node/sockets.ts";
 import { listenTls, type TlsSource } from "../node/tls.ts";
 import { toRequest } from "./requests.ts";
 import type { HttpSender, StreamControl } from "./sender.ts";

@@ -162,6 +162,7 @@ class HttpSockets implements SocketFactory {
     this.app = createApp({ path, accept });
     this.#server = {
       tls: TlsSource.from(options),
+      clock: config.clock,
       handshakeTimeoutMs: config.handshakeTimeoutMs,
       maxConnections: config.maxInbound + config.maxHalfOpen,
       maxHalfOpen: config.maxHalfOpen,

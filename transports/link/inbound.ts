@@ -37,6 +37,7 @@ import {
 } from "./channel.ts";
 import type { LinkConfig } from "./options.ts";
 import type { Probes } from "./probes.ts";
+import { Handshakes } from "./timing.ts";
 
 /** Number of periodic checks after which a silent connection is closed. */
 const MAX_SILENT_SWEEPS = 2;
@@ -105,7 +106,7 @@ export class Inbound {
   /** All open connections. */
   readonly #open = new Set<InboundConnection>();
   /** Connections without an accepted hello. */
-  readonly #halfOpen = new Set<InboundConnection>();
+  readonly #handshakes: Handshakes<InboundConnection>;
   /**
    * Connections for messages and probes. `#sweep` closes them if the peer is silent.
    * Snapshot transfers detect silent peers themselves.
@@ -117,6 +118,10 @@ export class Inbound {
 
   constructor(context: InboundContext) {
     this.#context = context;
+    this.#handshakes = new Handshakes(
+      context.config,
+      (connection, code) => this.#drop(connection, code),
+    );
     this.#acceptor = new SecretAcceptor(context.secretChannels);
     const { clock, keepaliveMs, maxMissedPings } = context.config;
     this.#sweeper = new Ticker({
@@ -158,9 +163,7 @@ export class Inbound {
       respondedAtMs: config.clock.now(),
       cause: undefined,
     };
-    this.#makeRoom();
     this.#open.add(connection);
-    this.#halfOpen.add(connection);
     this.scheduleSweeps();
     tasks.start(this.#serve(connection));
   }
@@ -184,28 +187,12 @@ export class Inbound {
     for (const { channel } of this.#open) channel.destroy();
   }
 
-  /**
-   * Evicts a random half-open connection if there are too many. Evicting the
-   * oldest would always hit distant peers, whose handshakes take longer.
-   */
-  #makeRoom(): void {
-    const { maxHalfOpen, random } = this.#context.config;
-    if (this.#halfOpen.size < maxHalfOpen) return;
-    const victim = [...this.#halfOpen][Math.floor(random() * maxHalfOpen)];
-    if (victim === undefined) return;
-    this.#halfOpen.delete(victim);
-    this.#drop(victim, {
-      code: "tooManyConnections",
-      reason:
-        "Cannot accept a connection: too many connections have sent no hello",
-    });
-  }
-
-  #drop(
-    connection: InboundConnection,
-    cause: InboundConnection["cause"],
-  ): void {
-    connection.cause ??= cause;
+  /** Closes a connection that has exceeded a limit of `#handshakes`. */
+  #drop(connection: InboundConnection, code: RefusalCode): void {
+    const why = code === "handshakeTimeout"
+      ? `no hello within ${this.#context.config.handshakeTimeoutMs} ms`
+      : "too many connections have sent no hello";
+    connection.cause = { code, reason: `Cannot accept a connection: ${why}` };
     connection.channel.destroy();
   }
 
@@ -226,7 +213,6 @@ export class Inbound {
     } catch (error) {
       this.#report(connection, error);
     } finally {
-      this.#halfOpen.delete(connection);
       this.#open.delete(connection);
       this.scheduleSweeps();
       connection.reader.dispose();
@@ -257,13 +243,7 @@ export class Inbound {
   /** Runs the handshake. Returns `undefined` if it fails. */
   async #greet(connection: InboundConnection): Promise<Hello | undefined> {
     const { config, contact } = this.#context;
-    const { clock, handshakeTimeoutMs: ms } = config;
-    const timer = clock.setTimer(() => {
-      this.#drop(connection, {
-        code: "handshakeTimeout",
-        reason: `Cannot accept a connection: no hello within ${ms} ms`,
-      });
-    }, ms);
+    this.#handshakes.start(connection);
     try {
       const { hello, result } = await this.#evaluateHello(connection);
       if (result === undefined) return undefined;
@@ -275,14 +255,13 @@ export class Inbound {
       }
       await respondToHello(channel, frame, refusal?.code ?? null);
       if (refusal !== null || hello === undefined) return undefined;
-      this.#halfOpen.delete(connection);
       reader.maxBytes = config.maxFrameBytes;
       // `contact` restarts a slow outbound dial. Skip it for address queries,
       // which arrive every second and would keep that dial from ever finishing.
       if (hello.purpose !== "address") contact(hello.address);
       return hello;
     } finally {
-      clock.clearTimer(timer);
+      this.#handshakes.finish(connection);
     }
   }
 

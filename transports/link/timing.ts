@@ -1,5 +1,5 @@
 /**
- * The backoff and the deadlines of connections.
+ * The backoff of connections, and the limits on their handshakes and silences.
  *
  * @module
  */
@@ -7,7 +7,7 @@ import { addOnAbort, removeOnAbort } from "../../src/util/aborts.ts";
 import { isInstance } from "../../src/util/realm.ts";
 import type { TimerClock } from "../../src/util/clock.ts";
 import { Ticker } from "../../src/util/timers.ts";
-import { type ByteChannel, DialError } from "./channel.ts";
+import { type ByteChannel, DialError, type RefusalCode } from "./channel.ts";
 import type { Frame, FrameReader } from "./frame_reader.ts";
 import type { LinkConfig } from "./options.ts";
 
@@ -121,5 +121,69 @@ export class Watchdog {
 
   stop(): void {
     this.#ticker.stop();
+  }
+}
+
+/** Limits for connections that have not completed a handshake. */
+export type HandshakeLimits = Pick<
+  LinkConfig,
+  "clock" | "handshakeTimeoutMs" | "maxHalfOpen" | "random"
+>;
+
+/**
+ * Limits the number and duration of handshakes, so that silent connections
+ * cannot lock out legitimate peers.
+ */
+export class Handshakes<T> {
+  readonly #limits: HandshakeLimits;
+  readonly #drop: (connection: T, code: RefusalCode) => void;
+  /** The timer of each connection. */
+  readonly #timers = new Map<T, number>();
+
+  /** Calls `drop` for each connection that exceeds a limit. */
+  constructor(
+    limits: HandshakeLimits,
+    drop: (connection: T, code: RefusalCode) => void,
+  ) {
+    this.#limits = limits;
+    this.#drop = drop;
+  }
+
+  /**
+   * Adds a connection. If there are too many, drops one at random. Dropping the
+   * oldest one instead would always hit distant peers, whose handshakes take
+   * longer.
+   */
+  start(connection: T): void {
+    const { clock, handshakeTimeoutMs, maxHalfOpen, random } = this.#limits;
+    const running = this.running();
+    if (running.length >= maxHalfOpen) {
+      const victim = running[Math.floor(random() * running.length)];
+      if (victim !== undefined) this.#end(victim, "tooManyConnections");
+    }
+    const timer = clock.setTimer(
+      () => this.#end(connection, "handshakeTimeout"),
+      handshakeTimeoutMs,
+    );
+    this.#timers.set(connection, timer);
+  }
+
+  /**
+   * Removes a connection. Returns `false` if its handshake has already ended.
+   */
+  finish(connection: T): boolean {
+    const timer = this.#timers.get(connection);
+    if (timer !== undefined) this.#limits.clock.clearTimer(timer);
+    return this.#timers.delete(connection);
+  }
+
+  /** Returns the connections that have not completed their handshake. */
+  running(): T[] {
+    return [...this.#timers.keys()];
+  }
+
+  #end(connection: T, code: RefusalCode): void {
+    this.finish(connection);
+    this.#drop(connection, code);
   }
 }

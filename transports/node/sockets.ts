@@ -12,7 +12,6 @@ import {
   HandshakeError,
   type HostPort,
   type Listening,
-  type RefusalCode,
 } from "../link/channel.ts";
 
 /**
@@ -97,73 +96,6 @@ export function listenOn(
       resolve({ close });
     });
   });
-}
-
-/** Limits for connections that have not completed a handshake. */
-export interface HandshakeLimits {
-  /** Time limit for a handshake, in milliseconds. */
-  readonly handshakeTimeoutMs: number;
-  /** Maximum number of connections that have not completed it. */
-  readonly maxHalfOpen: number;
-  /** Returns uniform random numbers in `[0, 1)`. */
-  readonly random: () => number;
-}
-
-/**
- * Limits the number and duration of handshakes, so that silent connections
- * cannot lock out legitimate peers.
- */
-export class Handshakes<T> {
-  readonly #limits: HandshakeLimits;
-  readonly #drop: (connection: T, code: RefusalCode) => void;
-  /** The timer of each connection. */
-  readonly #timers = new Map<T, ReturnType<typeof setTimeout>>();
-
-  /** Calls `drop` for each connection that exceeds a limit. */
-  constructor(
-    limits: HandshakeLimits,
-    drop: (connection: T, code: RefusalCode) => void,
-  ) {
-    this.#limits = limits;
-    this.#drop = drop;
-  }
-
-  /**
-   * Adds a connection. If there are too many, drops one at random. Dropping the
-   * oldest one instead would always hit distant peers, whose handshakes take
-   * longer.
-   */
-  start(connection: T): void {
-    const { handshakeTimeoutMs, maxHalfOpen, random } = this.#limits;
-    const running = this.running();
-    if (running.length >= maxHalfOpen) {
-      const victim = running[Math.floor(random() * running.length)];
-      if (victim !== undefined) this.#end(victim, "tooManyConnections");
-    }
-    const timer = setTimeout(
-      () => this.#end(connection, "handshakeTimeout"),
-      handshakeTimeoutMs,
-    );
-    this.#timers.set(connection, timer);
-  }
-
-  /**
-   * Removes a connection. Returns `false` if its handshake has already ended.
-   */
-  finish(connection: T): boolean {
-    clearTimeout(this.#timers.get(connection));
-    return this.#timers.delete(connection);
-  }
-
-  /** Returns the connections that have not completed their handshake. */
-  running(): T[] {
-    return [...this.#timers.keys()];
-  }
-
-  #end(connection: T, code: RefusalCode): void {
-    this.finish(connection);
-    this.#drop(connection, code);
-  }
 }
 
 /** Returns the peer's address as `host:port`. */

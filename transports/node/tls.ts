@@ -36,13 +36,8 @@ import { checkMember, isValidFor } from "./member_names.ts";
 import { connectOptions } from "./names.ts";
 import { isSame, OwnCredentials } from "./own_credentials.ts";
 import { namesOf, PeerTrust } from "./peer_trust.ts";
-import {
-  connected,
-  type HandshakeLimits,
-  Handshakes,
-  listenOn,
-  remoteOf,
-} from "./sockets.ts";
+import { type HandshakeLimits, Handshakes } from "../link/timing.ts";
+import { connected, listenOn, remoteOf } from "./sockets.ts";
 import type { HostPort } from "../link/channel.ts";
 import type { Refusal } from "../link/handshake.ts";
 

@@ -5,7 +5,7 @@
  */
 import { parseAddress, type SocketFactory } from "../link/channel.ts";
 import { refuse } from "../link/handshake.ts";
-import type { HandshakeLimits } from "../node/sockets.ts";
+import type { HandshakeLimits } from "../link/timing.ts";
 import { dialTls, listenTls, type TlsSource } from "../node/tls.ts";
 import { toChannel } from "./sockets_node.ts";
 

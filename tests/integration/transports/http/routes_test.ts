@@ -1,4 +1,5 @@
 /** The transport's own server passes every request through the Hono app. */
+import { systemClock } from "../../../../src/util/clock.ts";
 import { connect } from "node:http2";
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
@@ -39,6 +40,7 @@ describe("the server of the HTTP transport", () => {
     const address = await freeAddress();
     const server = await listenHttp2(parseAddress(address), {
       tls: undefined,
+      clock: systemClock(),
       handshakeTimeoutMs: 60_000,
       maxConnections: 8,
       maxHalfOpen: 8,
