@@ -8,6 +8,7 @@
 import { RaftError } from "../../src/contracts/errors.ts";
 import {
   FRAME_HEADER_BYTES,
+  MAX_HANDSHAKE_BYTES,
   MIN_FRAME_LENGTH,
   readLength,
   verifyBody,
@@ -66,7 +67,7 @@ const NOTHING = new Uint8Array(0);
 /** Reads frames from one channel. */
 export class FrameReader {
   /** Maximum declared length of a frame. It increases after the handshake. */
-  maxBytes: number;
+  maxBytes: number = MAX_HANDSHAKE_BYTES;
   /** May be replaced only between two frames. */
   budget: ByteBudget;
   readonly #channel: ByteChannel;
@@ -87,12 +88,8 @@ export class FrameReader {
   /** Number of calls of `isSlow` since the current frame started. */
   #checkCount = 0;
 
-  constructor(
-    channel: ByteChannel,
-    { maxBytes, budget }: { maxBytes: number; budget: ByteBudget },
-  ) {
+  constructor(channel: ByteChannel, budget: ByteBudget) {
     this.#channel = channel;
-    this.maxBytes = maxBytes;
     this.budget = budget;
   }
 

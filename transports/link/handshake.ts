@@ -13,7 +13,6 @@ import {
   decodeControl,
   encodeControlFrame,
   FRAME_KIND,
-  MAX_HANDSHAKE_BYTES,
 } from "../../src/codec/wire.ts";
 import {
   type ByteChannel,
@@ -141,8 +140,7 @@ async function proveSecret(
   channel: ByteChannel,
   secret: string,
 ): Promise<ByteChannel> {
-  const maxBytes = MAX_HANDSHAKE_BYTES;
-  const reader = new FrameReader(channel, { maxBytes, budget });
+  const reader = new FrameReader(channel, budget);
   try {
     const readResponse = () => nextResponse(reader);
     const ciphers = await exchangeKeys(channel, secret, readResponse);
@@ -171,8 +169,7 @@ async function greet<Response>(
     purpose,
     storageId: identity.storageId ?? null,
   });
-  const maxBytes = MAX_HANDSHAKE_BYTES;
-  const reader = new FrameReader(channel, { maxBytes, budget });
+  const reader = new FrameReader(channel, budget);
   try {
     await channel.write(hello);
     const accept = read(await nextResponse(reader));

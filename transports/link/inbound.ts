@@ -11,7 +11,6 @@ import {
   decodeEnvelopes,
   encodeControlFrame,
   FRAME_KIND,
-  MAX_HANDSHAKE_BYTES,
 } from "../../src/codec/wire.ts";
 import type { Hello } from "../../src/codec/wire_control.ts";
 import { receiveSnapshot } from "./bulk.ts";
@@ -23,20 +22,15 @@ import {
   refuse,
   toRefusal,
 } from "./handshake.ts";
-import { SecretAcceptor, type SecretChannels } from "./secret.ts";
-import type { Tasks } from "../../src/util/tasks.ts";
+import { SecretAcceptor } from "./secret.ts";
 import { Ticker } from "../../src/util/timers.ts";
-import type {
-  TransportHandler,
-  TransportIdentity,
-} from "../../src/contracts/transport.ts";
+import type { TransportHandler } from "../../src/contracts/transport.ts";
 import {
   type ByteChannel,
   type RefusalCode,
   respondToHello,
 } from "./channel.ts";
-import type { LinkConfig } from "./options.ts";
-import type { Probes } from "./probes.ts";
+import type { LinkContext } from "./outbound.ts";
 import { Handshakes } from "./timing.ts";
 
 /** Number of periodic checks after which a silent connection is closed. */
@@ -53,14 +47,8 @@ const HOST_SHARE = 1 / 4;
 const MIN_PER_HOST = 16;
 
 /** The parts of the transport that inbound connections use. */
-export interface InboundContext {
-  readonly identity: TransportIdentity;
+export interface InboundContext extends LinkContext {
   readonly handler: TransportHandler;
-  readonly config: LinkConfig;
-  readonly budget: ByteBudget;
-  readonly tasks: Tasks;
-  readonly secretChannels: SecretChannels;
-  readonly probes: Probes;
   /** Called when a peer has proved that it is alive. */
   readonly contact: (address: string) => void;
   /** Called when a peer's last connection for messages has ended. */
@@ -151,10 +139,9 @@ export class Inbound {
         `Cannot accept a connection: ${this.#open.size} connections are already open, which is the limit`,
       );
     }
-    const maxBytes = MAX_HANDSHAKE_BYTES;
     const connection: InboundConnection = {
       channel,
-      reader: new FrameReader(channel, { maxBytes, budget }),
+      reader: new FrameReader(channel, budget),
       address: undefined,
       silentSweeps: 0,
       position: 0,
@@ -342,9 +329,8 @@ export class Inbound {
     if (frame === null || secrets === undefined) return frame;
     const known = readSecrets(secrets);
     const channel = await this.#acceptor.accept(connection, frame, known);
-    const maxBytes = MAX_HANDSHAKE_BYTES;
     connection.channel = channel;
-    connection.reader = new FrameReader(channel, { maxBytes, budget });
+    connection.reader = new FrameReader(channel, budget);
     return await connection.reader.next();
   }
 

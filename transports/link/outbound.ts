@@ -151,9 +151,7 @@ export class OutboundConnection {
     this.#address = address;
     this.#context = context;
     this.#events = events;
-    const { minBackoffMs, maxBackoffMs, random } = context.config;
-    const range = { minMs: minBackoffMs, maxMs: maxBackoffMs };
-    this.#backoff = new Backoff(range, random);
+    this.#backoff = new Backoff(context.config);
   }
 
   /**

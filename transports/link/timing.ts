@@ -11,32 +11,30 @@ import { type ByteChannel, DialError, type RefusalCode } from "./channel.ts";
 import type { Frame, FrameReader } from "./frame_reader.ts";
 import type { LinkConfig } from "./options.ts";
 
+type BackoffConfig = Pick<
+  LinkConfig,
+  "minBackoffMs" | "maxBackoffMs" | "random"
+>;
+
 /** Exponential backoff with jitter. */
 export class Backoff {
-  readonly #minMs: number;
-  readonly #maxMs: number;
-  readonly #random: () => number;
+  readonly #config: BackoffConfig;
   /** Upper limit of the latest pause. 0 after `reset`. */
   #ceilingMs = 0;
 
-  /** `random` must be uniform in `[0, 1)`. */
-  constructor(
-    range: { readonly minMs: number; readonly maxMs: number },
-    random: () => number,
-  ) {
-    this.#minMs = range.minMs;
-    this.#maxMs = range.maxMs;
-    this.#random = random;
+  constructor(config: BackoffConfig) {
+    this.#config = config;
   }
 
   /** Returns the next pause: 50 to 100 % of the current ceiling. */
   next(): number {
-    // The old value is at most `#maxMs`, so doubling cannot overflow (H120).
+    const { maxBackoffMs, minBackoffMs, random } = this.#config;
+    // The old value is at most the maximum, so doubling cannot overflow (H120).
     this.#ceilingMs = Math.min(
-      this.#maxMs,
-      Math.max(this.#minMs, 2 * this.#ceilingMs),
+      maxBackoffMs,
+      Math.max(minBackoffMs, 2 * this.#ceilingMs),
     );
-    return this.#ceilingMs * (0.5 + 0.5 * this.#random());
+    return this.#ceilingMs * (0.5 + 0.5 * random());
   }
 
   /** Starts again with the shortest pause. Call this after a success (H33). */

@@ -67,7 +67,8 @@ async function feed(
     destroy: () => {},
   };
   const budget = new ByteBudget(1 << 20);
-  const reader = new FrameReader(channel, { maxBytes: 1 << 20, budget });
+  const reader = new FrameReader(channel, budget);
+  reader.maxBytes = 1 << 20;
   await receiveSnapshot(
     { handler: host, config },
     { channel, reader },

@@ -38,10 +38,9 @@ function readerOf(
   chunks: readonly Uint8Array[],
   { maxBytes = 1 << 20, budget = 1 << 20 } = {},
 ): FrameReader {
-  return new FrameReader(channelOf(chunks), {
-    maxBytes,
-    budget: new ByteBudget(budget),
-  });
+  const reader = new FrameReader(channelOf(chunks), new ByteBudget(budget));
+  reader.maxBytes = maxBytes;
+  return reader;
 }
 
 function cut(bytes: Uint8Array, size: number): Uint8Array[] {
@@ -122,7 +121,8 @@ describe("FrameReader", () => {
     const frame = encodeRawFrame(FRAME_KIND.ping, new Uint8Array(200_000));
     const read = async () => {
       const channel = channelOf(cut(frame, 10_000));
-      const reader = new FrameReader(channel, { maxBytes: 1 << 20, budget });
+      const reader = new FrameReader(channel, budget);
+      reader.maxBytes = 1 << 20;
       try {
         return await reader.next();
       } finally {
@@ -138,8 +138,8 @@ describe("FrameReader", () => {
     const budget = new ByteBudget(64 << 10);
     const frame = encodeRawFrame(FRAME_KIND.ping, new Uint8Array(60_000));
     const chunks = cut(join([frame, frame, frame]), 999);
-    const options = { maxBytes: 1 << 20, budget };
-    const reader = new FrameReader(channelOf(chunks), options);
+    const reader = new FrameReader(channelOf(chunks), budget);
+    reader.maxBytes = 1 << 20;
     for (let i = 0; i < 3; i++) assert(await reader.next() !== null);
     assert(budget.take(64 << 10));
   });

@@ -45,28 +45,28 @@ function channelWith(chunks: Uint8Array[]): ByteChannel {
 }
 
 describe("Backoff", () => {
-  const range = { minMs: 50, maxMs: 250 };
+  const range = { minBackoffMs: 50, maxBackoffMs: 250 };
 
   it("doubles the delay from the minimum to the maximum", () => {
-    const backoff = new Backoff(range, () => 1);
+    const backoff = new Backoff({ ...range, random: () => 1 });
     const pauses = [1, 2, 3, 4, 5].map(() => backoff.next());
     assertEquals(pauses, [50, 100, 200, 250, 250]);
   });
 
   it("restarts at the minimum after a success (H33)", () => {
-    const backoff = new Backoff(range, () => 1);
+    const backoff = new Backoff({ ...range, random: () => 1 });
     for (let i = 0; i < 5; i++) backoff.next();
     backoff.reset();
     assertEquals(backoff.next(), 50);
   });
 
   it("picks a random delay from the upper half of its range", () => {
-    const low = new Backoff(range, () => 0);
+    const low = new Backoff({ ...range, random: () => 0 });
     assertEquals([low.next(), low.next()], [25, 50]);
   });
 
   it("returns a finite number after a million failures (H120)", () => {
-    const backoff = new Backoff(range, () => 0.5);
+    const backoff = new Backoff({ ...range, random: () => 0.5 });
     let pause = 0;
     for (let i = 0; i < 1_000_000; i++) pause = backoff.next();
     assertEquals(pause, 187.5);

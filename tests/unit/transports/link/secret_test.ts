@@ -116,7 +116,7 @@ function recordsOn(
     destroy: () => {},
   };
   const budget = new ByteBudget(1 << 20);
-  const reader = new FrameReader(channel, { maxBytes: 1, budget });
+  const reader = new FrameReader(channel, budget);
   return new RecordChannel(channel, reader, {
     send: new CipherState(KEY),
     receive: new CipherState(KEY),
