@@ -433,10 +433,7 @@ class MemoryTransport implements Transport {
     const target = this.#reach(endpoint, address);
     const snapshot = target?.handler.snapshot?.bind(target.handler);
     if (snapshot === undefined) {
-      throw new RaftError(
-        "unreachable",
-        `Cannot send a snapshot to ${address}: the host does not accept snapshots`,
-      );
+      throw unreachable(address, "the host does not accept snapshots");
     }
     const closing = this.#closing.signal;
     let isWhole = false;
@@ -444,10 +441,7 @@ class MemoryTransport implements Transport {
       signal.throwIfAborted();
       closing.throwIfAborted();
       if (this.#network.find(endpoint, address) === target) return;
-      throw new RaftError(
-        "unreachable",
-        `Cannot send a snapshot to ${address}: the connection was lost`,
-      );
+      throw unreachable(address, "the connection was lost");
     };
     async function* chunks(fromOffset = 0) {
       for await (const chunk of transfer.chunks(fromOffset)) {
@@ -466,10 +460,7 @@ class MemoryTransport implements Transport {
       await unlessAborted(unlessAborted(taken, signal), closing);
       check();
       if (isWhole) return;
-      throw new RaftError(
-        "unreachable",
-        `Cannot send a snapshot to ${address}: the host did not read all of it`,
-      );
+      throw unreachable(address, "the host did not read all of it");
     } finally {
       this.#transfers.delete(settled);
     }
@@ -513,6 +504,11 @@ class MemoryTransport implements Transport {
 
 /** The sender of a frame. */
 type FrameSender = Pick<TransportIdentity, "address" | "storageId">;
+
+function unreachable(address: string, why: string): RaftError {
+  const message = `Cannot send a snapshot to ${address}: ${why}`;
+  return new RaftError("unreachable", message);
+}
 
 function stopped(): RaftError {
   return new RaftError(

@@ -78,7 +78,6 @@ export class LinkTransport implements Transport {
   readonly #sockets: SocketFactory;
   readonly #config: LinkConfig;
   readonly #findIps: FindIps;
-  readonly #listen: string | false | undefined;
   /**
    * Outbound links by address. Links to unreachable peers are removed when they
    * give up, because unknown hosts can claim any address (H126).
@@ -108,7 +107,6 @@ export class LinkTransport implements Transport {
     this.#findIps = findIps;
     this.#sockets = sockets;
     this.#config = config;
-    this.#listen = config.listen;
     if (sockets.checkAddress === undefined) {
       this.resolve = (name, onLeftOut) => this.#resolve(name, onLeftOut);
     }
@@ -275,14 +273,13 @@ export class LinkTransport implements Transport {
     identity: TransportIdentity,
     handler: TransportHandler,
   ): Promise<Started> {
-    if (this.#listen !== false) {
-      await this.#sockets.checkExposure?.(this.#listen ?? identity.address);
-    }
+    const config = this.#config;
+    const at = config.listen ?? identity.address;
+    if (at !== false) await this.#sockets.checkExposure?.(at);
     const { credentials } = this.#sockets;
     await credentials?.start(identity.address, (problem) => {
       this.#refused(identity.address, "ownCredentials", problem);
     });
-    const config = this.#config;
     const budget = new ByteBudget(config.maxReceiveBytes);
     const tasks = new Tasks((error) => {
       this.#refused(identity.address, "handlerFailed", messageOf(error));
@@ -315,7 +312,7 @@ export class LinkTransport implements Transport {
         this.#reviewSecrets(identity.address);
       },
     });
-    if (this.#listen === false) {
+    if (at === false) {
       return {
         context,
         inbound,
@@ -323,7 +320,6 @@ export class LinkTransport implements Transport {
       };
     }
     try {
-      const at = this.#listen ?? identity.address;
       const listening = await this.#listenAt(at, {
         accept: (channel) => inbound.accept(channel),
         refused: (...about) => this.#refused(...about),
@@ -331,13 +327,8 @@ export class LinkTransport implements Transport {
       return { context, inbound, listening };
     } catch (error) {
       inbound.close();
-      throw new RaftError(
-        "listenFailed",
-        `Cannot listen on ${this.#listen ?? identity.address}: ${
-          messageOf(error)
-        }`,
-        { cause: error },
-      );
+      const message = `Cannot listen on ${at}: ${messageOf(error)}`;
+      throw new RaftError("listenFailed", message, { cause: error });
     }
   }
 
