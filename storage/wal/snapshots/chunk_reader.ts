@@ -24,13 +24,6 @@ export interface ChunkStart {
   /** Length of the header. */
   readonly position: number;
   readonly seed: number;
-  /**
-   * True to use one buffer for all chunks. The data is then valid only until
-   * the next call.
-   *
-   * @default {false}
-   */
-  readonly isShared?: boolean | undefined;
 }
 
 /**
@@ -43,24 +36,19 @@ export class ChunkReader {
   readonly #file: FileHandle;
   readonly #seed: number;
   /**
-   * The shared buffer, as large as the largest item so far. `undefined` if the
-   * data is not shared.
+   * The shared buffer, as large as the largest item so far. Only
+   * `verifyChunks` uses one.
    */
   #shared: Uint8Array | undefined;
   #position: number;
   #offset = 0;
   #checksum = 0;
 
-  constructor(
-    fileSystem: WalFileSystem,
-    file: FileHandle,
-    start: ChunkStart,
-  ) {
+  constructor(fileSystem: WalFileSystem, file: FileHandle, start: ChunkStart) {
     this.#fileSystem = fileSystem;
     this.#file = file;
     this.#seed = start.seed;
     this.#position = start.position;
-    if (start.isShared === true) this.#shared = new Uint8Array(0);
   }
 
   /** File offset of the next item. */
@@ -90,6 +78,18 @@ export class ChunkReader {
       this.#pass(data.length);
     }
     return item;
+  }
+
+  /**
+   * Verifies the remaining chunks in one shared buffer, and returns the first
+   * item that is not an intact chunk.
+   */
+  async verifyChunks(): Promise<Exclude<BodyItem, { type: "chunk" }>> {
+    this.#shared = new Uint8Array(0);
+    for (;;) {
+      const item = await this.next();
+      if (item.type !== "chunk") return item;
+    }
   }
 
   /**

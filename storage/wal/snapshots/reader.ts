@@ -94,7 +94,7 @@ export class SnapshotFileReader implements SnapshotReader {
     fromOffset: number,
   ): AsyncGenerator<Uint8Array, void, undefined> {
     const { fileSystem, file, path } = open;
-    const { header, start } = await readHeader(fileSystem, file, path);
+    const { header, start } = await readHeader(open);
     const footer = await readFooter(open, start);
     // Another snapshot may have replaced the file meanwhile.
     const found = wholeFile(path, header, footer);

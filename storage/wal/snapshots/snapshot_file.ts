@@ -51,7 +51,7 @@ export interface WholeSnapshotFile {
 }
 
 /** A file that is damaged or cannot be read. */
-interface DamagedSnapshotFile {
+export interface DamagedSnapshotFile {
   readonly state: "damaged";
   readonly group: GroupId;
   readonly path: string;
@@ -124,9 +124,11 @@ export async function inspectSnapshot(
   try {
     const file = fileSystem.open(path, "read");
     try {
-      const { header, start } = await readHeader(fileSystem, file, path);
+      const open = { fileSystem, file, path };
+      const { header, start } = await readHeader(open);
       requireOwner(header, owner, { path, name });
-      const footer = await checkChunks({ fileSystem, file, path }, start);
+      const reader = new ChunkReader(fileSystem, file, start);
+      const footer = requireFooter(open, reader, await reader.verifyChunks());
       return wholeFile(path, header, footer);
     } finally {
       fileSystem.close(file);
@@ -153,9 +155,7 @@ export interface OpenSnapshotFile {
  * @throws {RaftError} `corrupt` or `unsupportedFormat`.
  */
 export async function readHeader(
-  fileSystem: WalFileSystem,
-  file: FileHandle,
-  path: string,
+  { fileSystem, file, path }: OpenSnapshotFile,
 ): Promise<{ readonly header: SnapshotHeader; readonly start: ChunkStart }> {
   const at = { file: path, offset: 0 };
   const size = fileSystem.size(file);
@@ -200,26 +200,6 @@ function requireOwner(
     at,
     `it contains group ${group} at index ${meta.index} of term ${meta.term}, which does not match its name`,
   );
-}
-
-/**
- * Reads and verifies everything after the header.
- *
- * @throws {RaftError} `corrupt`.
- */
-async function checkChunks(
-  { fileSystem, file, path }: OpenSnapshotFile,
-  start: ChunkStart,
-): Promise<SnapshotFooter> {
-  const reader = new ChunkReader(fileSystem, file, {
-    ...start,
-    isShared: true,
-  });
-  for (;;) {
-    const item = await reader.next();
-    if (item.type === "chunk") continue;
-    return requireFooter({ fileSystem, file, path }, reader, item);
-  }
 }
 
 /**

@@ -181,15 +181,9 @@ async function measure(
   { fileSystem, header }: TemporaryPlace,
   file: FileHandle,
 ): Promise<WritePosition> {
-  const reader = new ChunkReader(fileSystem, file, {
-    position: header.length,
-    seed: headerSeed(header),
-    isShared: true,
-  });
-  for (;;) {
-    const item = await reader.next();
-    if (item.type === "chunk") continue;
-    const { checksum: sum, offset, position } = reader;
-    return { position, offset, checksum: sum };
-  }
+  const start = { position: header.length, seed: headerSeed(header) };
+  const reader = new ChunkReader(fileSystem, file, start);
+  await reader.verifyChunks();
+  const { checksum, offset, position } = reader;
+  return { position, offset, checksum };
 }
