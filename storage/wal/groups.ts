@@ -35,6 +35,7 @@ import { EntryIndex, type RecordPlace } from "./entry_index.ts";
 import { RECORD } from "./format.ts";
 import { GONE, LiveBytes } from "./live_bytes.ts";
 import {
+  isRunRecord,
   readCompact,
   readConf,
   readCreate,
@@ -88,11 +89,7 @@ export class GroupState implements GroupCheckpoint {
 
   /** Creates the state of a new group. `live` counts its records. */
   constructor(
-    incarnation: {
-      readonly group: GroupId;
-      readonly id: MemberId;
-      born: number;
-    },
+    incarnation: Pick<GroupCheckpoint, "group" | "id" | "born">,
     snapshot: SnapshotMeta,
     live: LiveBytes,
   ) {
@@ -148,20 +145,12 @@ export class GroupTable {
   apply(record: RecordView, source: FrameSource): void {
     const { type, group } = record;
     if (type === RECORD.create) return this.#create(record, source.frame);
+    if (isRunRecord(type)) {
+      const place = locateRecord(record, source);
+      return this.applyRun(type, group, readRunHead(record), place);
+    }
     const state = this.#require(group);
     switch (type) {
-      case RECORD.entries:
-        return appendRun(
-          state,
-          readRunHead(record),
-          locateRecord(record, source),
-        );
-      case RECORD.relocate:
-        return moveRun(
-          state,
-          readRunHead(record),
-          locateRecord(record, source),
-        );
       case RECORD.hardState:
         state.hardState = readHardState(record);
         return;
@@ -191,12 +180,13 @@ export class GroupTable {
    * @throws {Error} If the record contradicts earlier records.
    */
   applyRun(
-    record: { readonly type: number; readonly group: GroupId },
+    type: number,
+    group: GroupId,
     head: EntryRun,
     place: RecordPlace,
   ): void {
-    const state = this.#require(record.group);
-    if (record.type === RECORD.relocate) moveRun(state, head, place);
+    const state = this.#require(group);
+    if (type === RECORD.relocate) moveRun(state, head, place);
     else appendRun(state, head, place);
   }
 

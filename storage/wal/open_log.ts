@@ -277,7 +277,7 @@ class SnapshotChoices {
       for (const file of unwanted) await this.#store.remove(file);
       for (const file of damaged) {
         await this.#store.quarantine(file);
-        const offset = file.state === "damaged" ? file.problem.offset ?? 0 : 0;
+        const offset = file.problem.offset ?? 0;
         repairs.push({ type: "damagedSnapshot", file: file.path, offset });
       }
     }

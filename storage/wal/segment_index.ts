@@ -277,7 +277,8 @@ function applyRunItem(
   groups: GroupTable,
 ): void {
   groups.applyRun(
-    { type: view.getUint32(at, true), group: getU64(view, at + 8) },
+    view.getUint32(at, true),
+    getU64(view, at + 8),
     {
       count: view.getUint32(at + 4, true),
       term: getU64(view, at + 16),

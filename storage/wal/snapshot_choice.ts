@@ -9,7 +9,10 @@ import { holdsEntry } from "../common/log_bounds.ts";
 import type { SnapshotMeta } from "../../src/core/types.ts";
 import { corruption } from "../common/errors.ts";
 import type { GroupState } from "./groups.ts";
-import type { StoredSnapshotFile } from "./snapshots/snapshot_file.ts";
+import type {
+  DamagedSnapshotFile,
+  StoredSnapshotFile,
+} from "./snapshots/snapshot_file.ts";
 
 /** The decision about the snapshots of a group. */
 export interface SnapshotChoice {
@@ -18,7 +21,7 @@ export interface SnapshotChoice {
   /** Newer snapshots that were never installed. They can be removed. */
   readonly unwanted: readonly StoredSnapshotFile[];
   /** Damaged snapshots. */
-  readonly damaged: readonly StoredSnapshotFile[];
+  readonly damaged: readonly DamagedSnapshotFile[];
 }
 
 /**
@@ -54,14 +57,12 @@ function isComplete(state: GroupState): boolean {
 
 function missing(
   state: GroupState,
-  damaged: readonly StoredSnapshotFile[],
+  damaged: readonly DamagedSnapshotFile[],
   directory: string,
 ): Error {
   const { group, firstIndex } = state;
-  const neededFile = damaged.find((file) =>
-    file.state === "damaged" && holdsEntry(state, file)
-  );
-  if (neededFile?.state === "damaged") return neededFile.problem;
+  const neededFile = damaged.find((file) => holdsEntry(state, file));
+  if (neededFile !== undefined) return neededFile.problem;
   return corruption(
     { file: join(directory, "snapshots", String(group)), offset: 0 },
     `no usable snapshot reaches entry ${
