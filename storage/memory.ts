@@ -25,7 +25,7 @@ import {
   type StoredSnapshot,
   withoutWaiting,
 } from "./common/group_contents.ts";
-import { writerEnded } from "./common/errors.ts";
+import { writerBusy, writerEnded } from "./common/errors.ts";
 import { actionError, messageOf, RaftError } from "../src/contracts/errors.ts";
 import { copyBytes, joinBytes } from "../src/util/bytes.ts";
 import { checkRange, newestEntries } from "./common/log_bounds.ts";
@@ -356,11 +356,7 @@ export class MemoryStorage implements Storage {
   ): Promise<SnapshotWriter> {
     this.#requireOpen();
     this.#live.require(group);
-    if (this.#collecting.has(group)) {
-      throw new RangeError(
-        `Cannot write a snapshot of group ${group}: another one is being written`,
-      );
-    }
+    if (this.#collecting.has(group)) throw writerBusy(group);
     const own = structuredClone(meta);
     const { suspended } = this.#disk;
     const known = token === undefined ? undefined : suspended.get(group);

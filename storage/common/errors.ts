@@ -8,6 +8,7 @@ import {
   messageOf,
   RaftError,
 } from "../../src/contracts/errors.ts";
+import type { GroupId } from "../../src/core/types.ts";
 
 /** A position in a file. */
 export interface FileOffset {
@@ -119,5 +120,12 @@ export function describeIoError(error: unknown): string {
 export function writerEnded(): RangeError {
   return new RangeError(
     "Cannot write to the snapshot: it was already committed, suspended or aborted",
+  );
+}
+
+/** Creates the error for a second snapshot writer of one group. */
+export function writerBusy(group: GroupId): RangeError {
+  return new RangeError(
+    `Cannot write a snapshot of group ${group}: another one is being written`,
   );
 }

@@ -27,6 +27,7 @@ import {
   failed,
   isOutOfHandles,
   snapshotFailed,
+  writerBusy,
 } from "../../common/errors.ts";
 import { retryWhileHeld, type WalFileSystem } from "../../node/file_system.ts";
 import type { LogPlace } from "../segment.ts";
@@ -171,11 +172,7 @@ export class SnapshotStore {
   ): Promise<SnapshotWriter> {
     if (this.#failure !== undefined) throw this.#failure;
     if (this.#isClosed) throw closedError(this.#root);
-    if (this.#writers.has(group)) {
-      throw new RangeError(
-        `Cannot write a snapshot of group ${group}: another one is being written`,
-      );
-    }
+    if (this.#writers.has(group)) throw writerBusy(group);
     const beginning = this.#begin(group, structuredClone(meta), options);
     this.#writers.set(group, beginning);
     try {
