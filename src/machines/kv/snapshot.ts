@@ -22,6 +22,7 @@ import { compile, safeParseWith } from "../../codec/parse.ts";
 import { CborWriter } from "../../codec/cbor_writer.ts";
 import { id, natural as count } from "../../codec/schema.ts";
 import { RaftError } from "../../contracts/errors.ts";
+import type { SnapshotSource } from "../../contracts/state_machine.ts";
 import {
   FRAME_TARGET_BYTES,
   frameChunks,
@@ -30,9 +31,9 @@ import {
 } from "../../codec/snapshot_frames.ts";
 import { Content } from "./content.ts";
 import { isSortKey } from "./key_order.ts";
-import { Leases, type LeasesCapture } from "./leases.ts";
+import { Leases } from "./leases.ts";
 import type { KeyEntry } from "../tree/record_tree.ts";
-import { type Change, RevisionStore, type StoreCapture } from "./store.ts";
+import { type Change, RevisionStore } from "./store.ts";
 import {
   historyLimit,
   leaseId,
@@ -84,43 +85,41 @@ const change = compile(z.tuple([id, key, z.nullable(value), leaseOrNone]));
 const lease = z.tuple([leaseId, ttlMs, count]);
 const lockClient = z.tuple([id, name]);
 
-/** Encodes captured data in chunks. */
-export async function* snapshotChunks(
-  store: StoreCapture,
-  leases: LeasesCapture,
-  flags: Pick<Content, "id" | "isFull">,
-): AsyncGenerator<Uint8Array, void, undefined> {
-  yield* frameChunks(snapshotFrames(store, leases, flags));
-}
-
-function* snapshotFrames(
-  store: StoreCapture,
-  leases: LeasesCapture,
-  flags: Pick<Content, "id" | "isFull">,
-): Generator<Uint8Array, void, undefined> {
-  const writer = new SnapshotFrameWriter();
-  const { limits: { bytes, changes }, oldest } = store;
-  yield writer.frame([
-    NAME,
-    VERSION,
-    oldest,
-    leases.lastId,
-    flags.isFull,
-    changes,
-    bytes,
-    flags.id,
-  ]);
-  yield* rowFrames(writer, ITEM_ROWS, store.entries());
-  yield* rowFrames(writer, CHANGE_ROWS, store.changes);
-  yield* rowFrames(writer, LEASE_ROWS, leases.leases);
-  for (const { clients, name, token } of leases.locks) {
-    for (let at = 0; at < clients.length; at += CLIENTS_PER_FRAME) {
-      const some = clients.slice(at, at + CLIENTS_PER_FRAME);
-      yield writer.frame([KIND.lock, name, token, some.flat()]);
+/** Captures the content at once, and encodes it when the chunks are read. */
+export function captureSnapshot(content: Content): SnapshotSource {
+  const store = content.store.capture();
+  const leases = content.leases.capture();
+  const { id, isFull } = content;
+  function* frames(): Generator<Uint8Array, void, undefined> {
+    const writer = new SnapshotFrameWriter();
+    const { limits: { bytes, changes }, oldest } = store;
+    yield writer.frame([
+      NAME,
+      VERSION,
+      oldest,
+      leases.lastId,
+      isFull,
+      changes,
+      bytes,
+      id,
+    ]);
+    yield* rowFrames(writer, ITEM_ROWS, store.entries());
+    yield* rowFrames(writer, CHANGE_ROWS, store.changes);
+    yield* rowFrames(writer, LEASE_ROWS, leases.leases);
+    for (const { clients, name, token } of leases.locks) {
+      for (let at = 0; at < clients.length; at += CLIENTS_PER_FRAME) {
+        const some = clients.slice(at, at + CLIENTS_PER_FRAME);
+        yield writer.frame([KIND.lock, name, token, some.flat()]);
+      }
     }
+    const { digest, revision, size } = store;
+    yield writer.frame([KIND.end, revision, size, digest, leases.digest]);
   }
-  const { digest, revision, size } = store;
-  yield writer.frame([KIND.end, revision, size, digest, leases.digest]);
+  return {
+    async *chunks() {
+      yield* frameChunks(frames());
+    },
+  };
 }
 
 /** How to write the rows of one kind of frame. */
