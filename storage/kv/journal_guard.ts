@@ -32,6 +32,7 @@ import {
   primaryCode,
   readOne,
   readRow,
+  runtimeDriver,
   type SqliteDatabase,
 } from "./sqlite_driver.ts";
 
@@ -79,6 +80,26 @@ export function requireJournal(path: string, driver?: Driver): void {
     "corrupt",
     `Cannot open "${file}": its latest writes are in the journal "${file}-wal", which is missing, empty or outdated. Put that journal back, or replace the member if it is gone`,
     { file: `${file}-wal`, offset: 0 },
+  );
+}
+
+/**
+ * Opens and closes the database, which makes SQLite checkpoint and delete its
+ * WAL. A process killed after a failed flush may have left its last commit only
+ * in the page cache. After a power loss, SQLite would discard that commit and
+ * all later ones in the WAL (H44).
+ */
+export function mergeJournal(file: string): void {
+  const database = runtimeDriver()(file);
+  try {
+    for (const pragma of HARDEN) database.exec(pragma);
+    readOne(database, "PRAGMA page_count", "page_count");
+  } finally {
+    database.close();
+  }
+  if (!fs.existsSync(`${file}-wal`)) return;
+  throw new Error(
+    "SQLite cannot move its log to the database file; free some space, and close other connections to the file",
   );
 }
 
