@@ -75,7 +75,7 @@ const messageMatchers: Readonly<Record<string, readonly string[]>> = {
   "storage/kv/sqlite_driver.ts": ["primaryCode"],
   // These errors of runtimes have no code, at least on Deno.
   "src/contracts/state_machine.ts": ["isSchemaBug"],
-  "src/http/advice.ts": ["adviseOnReason", "explainFetchError"],
+  "src/http/advice.ts": ["advise", "explainFetchError"],
   "src/http/body_reader.ts": ["parseJson"],
   "storage/kv/deno.ts": ["#commit"],
   "transports/websocket/channel.ts": ["toDialError"],

@@ -374,7 +374,7 @@ export async function untilReady(call: Invocation): Promise<CliExitCode> {
       const isLast = performance.now() >= deadline;
       try {
         const path = "/readyz?groups=all";
-        const response = await servers.call(path, {}, RESPONSE_MS);
+        const response = await servers.call(path, { timeoutMs: RESPONSE_MS });
         const isDone = response.ok &&
           isReadyResponse(await response.clone().text());
         if (isDone || isLast) return response;
@@ -461,10 +461,9 @@ export async function purge(call: Invocation): Promise<CliExitCode> {
     selector: string;
     members: readonly number[];
   }[] = [];
-  const purgeGroup = async (path: string) => {
-    const init = { method: "POST", signal: AbortSignal.timeout(PURGE_MS) };
-    return await servers.read(`${path}/purge`, purgedSchema, init);
-  };
+  const init = { method: "POST", timeoutMs: PURGE_MS };
+  const purgeGroup = (path: string) =>
+    servers.read(`${path}/purge`, purgedSchema, init);
   const purgeAll = async () => {
     // Purge the first group before listing the groups. It may be a catalog, and
     // its purge brings the member's list up to date.

@@ -93,11 +93,7 @@ async function send(
   { form, io, servers }: Invocation,
   body: string | Uint8Array<ArrayBuffer>,
 ): Promise<CliExitCode> {
-  const init = {
-    method: "POST",
-    body,
-    signal: AbortSignal.timeout(RESPONSE_MS),
-  };
+  const init = { method: "POST", body, timeoutMs: RESPONSE_MS };
   const request = servers.read("/sql", sqlOutputSchema, init).catch(explain);
   const output = await showProgress(io, () => "running", request);
   const { changes, isTruncated, results } = output;

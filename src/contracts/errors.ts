@@ -537,10 +537,18 @@ export interface ErrorData extends Pick<RaftErrorOptions, Detail> {
 
 /** Does not compile until it copies every field of `RaftError`. */
 export function toErrorData(error: RaftError): Required<ErrorData> {
-  const { code, file, index, issues, leader, movedTo, offset, outcome } = error;
-  const details = { file, index, issues, leader, movedTo, offset, outcome };
-  const wording = Reflect.get(error, WORDING);
-  return { code, message: error.message, wording, ...details };
+  return {
+    code: error.code,
+    message: error.message,
+    outcome: error.outcome,
+    leader: error.leader,
+    file: error.file,
+    offset: error.offset,
+    index: error.index,
+    issues: error.issues,
+    movedTo: error.movedTo,
+    wording: Reflect.get(error, WORDING),
+  };
 }
 
 export function fromErrorData(data: ErrorData, cause?: unknown): RaftError {
@@ -548,15 +556,16 @@ export function fromErrorData(data: ErrorData, cause?: unknown): RaftError {
   return Object.defineProperty(error, WORDING, { value: data.wording });
 }
 
-/** Copies an error with its cause. A change to `undefined` clears a field. */
+/**
+ * Copies an error with its cause. A change to `undefined` clears a field, and a
+ * new message discards the wording.
+ */
 export function copyError(
   error: RaftError,
   changes: Partial<ErrorData> & Pick<RaftErrorOptions, "cause">,
 ): RaftError {
-  // The old wording would contradict a new message.
-  const reworded = "message" in changes && { wording: undefined };
-  const { cause } = error;
-  const data = { ...toErrorData(error), cause, ...reworded, ...changes };
+  const data = { ...toErrorData(error), cause: error.cause, ...changes };
+  if (data.message !== error.message) data.wording = undefined;
   return fromErrorData(data, data.cause);
 }
 
@@ -597,9 +606,6 @@ export function reasonOf(error: RaftError): string {
 
 /** Returns the whole message, for use in the middle of another one. */
 export function toClause(error: RaftError): string {
-  const action = actionOf(error);
-  if (action === undefined) return error.message;
-  return `${action.charAt(0).toLowerCase()}${action.slice(1)}: ${
-    reasonOf(error)
-  }`;
+  const action = actionOf(error)?.replace(/^./, (first) => first.toLowerCase());
+  return action === undefined ? error.message : `${action}: ${reasonOf(error)}`;
 }

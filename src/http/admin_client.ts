@@ -8,7 +8,7 @@ import * as z from "zod/mini";
 import { actionError, messageOf, type RaftError } from "../contracts/errors.ts";
 import { isLocalError, unwrapFetchError } from "../util/fetch_errors.ts";
 import { parseOrNull } from "../util/parse_json.ts";
-import { bypassProxy, proxyHint } from "../util/proxy.ts";
+import { proxyHint } from "../util/proxy.ts";
 import { checkHeaderValue, redactUrls } from "../util/redact.ts";
 import { within } from "../util/timers.ts";
 import {
@@ -17,7 +17,7 @@ import {
   OPTION_NAMES,
   type SettingNames,
 } from "./advice.ts";
-import type { FetchWithCaOptions } from "./fetch_with_ca.ts";
+import { fetchWithCa, type FetchWithCaOptions } from "./fetch_with_ca.ts";
 
 /** Where an admin app is, and the credentials that it needs. */
 export interface AdminAddress {
@@ -59,7 +59,10 @@ export interface AdminClientOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-export type AdminRequest = Omit<FetchWithCaOptions, "ca" | "cert" | "key">;
+export type AdminRequest = Pick<
+  FetchWithCaOptions,
+  "body" | "headers" | "method" | "timeoutMs"
+>;
 
 export interface FailedResponse {
   readonly status: number;
@@ -117,16 +120,14 @@ export class AdminClient {
   }
 
   /**
-   * Resolves with any response.
+   * Resolves with any response. Without `timeoutMs`, it fails only if the server
+   * goes silent.
    *
-   * @param timeoutMs Limits the request and its response, unless `request` has a
-   *   signal. Without it, the server only must not go silent.
    * @throws {RaftError} `unreachable` if there is no response.
    */
   async send(
     path: string,
-    request?: AdminRequest,
-    timeoutMs?: number,
+    request: AdminRequest = {},
   ): Promise<Response> {
     const { ca, cert, headers: common, key, url } = this.#address;
     const { signal } = this.#options;
@@ -134,14 +135,14 @@ export class AdminClient {
       const message = `Cannot send a request to ${this.label}: it is not a URL`;
       throw new TypeError(message);
     }
-    const headers = { ...common, ...request?.headers, connection: "close" };
+    const headers = { ...common, ...request.headers, connection: "close" };
     for (const [name, value] of Object.entries(headers)) {
       checkHeaderValue(`Cannot send a request: the header ${name}`, value);
     }
-    const options = { signal, ...request, ca, cert, headers, key };
+    const options = { ...request, ca, cert, headers, key, signal };
     try {
-      const sending = sendRequest(url + path, options, timeoutMs);
-      return await within(sending, timeoutMs ? Infinity : IDLE_MS);
+      const idleMs = request.timeoutMs ? Infinity : IDLE_MS;
+      return await within(fetchWithCa(url + path, options), idleMs);
     } catch (error) {
       signal?.throwIfAborted();
       throw isLocalError(error) ? error : this.#unreachable(error);
@@ -231,22 +232,4 @@ export class AdminClient {
     const reason = `${preface}the connection broke: ${messageOf(cause)}`;
     return actionError("unreachable", action, reason, { cause });
   }
-}
-
-/** Does the same as `fetchWithCa`, but loads its large module only if needed. */
-async function sendRequest(
-  url: string,
-  options: FetchWithCaOptions,
-  timeoutMs: number | undefined,
-): Promise<Response> {
-  const { body = null, ca, cert, headers = {}, key, method = "GET" } = options;
-  const tls = (ca ?? cert ?? key) === undefined
-    ? undefined
-    : await import("./fetch_with_ca.ts");
-  // Start the timeout only after the module has loaded.
-  const { signal = timeoutMs ? AbortSignal.timeout(timeoutMs) : undefined } =
-    options;
-  if (tls) return await tls.fetchWithCa(url, { ...options, signal });
-  const init = { body, headers, method, signal: signal ?? null };
-  return await fetch(url, { ...init, redirect: "manual", ...bypassProxy(url) });
 }

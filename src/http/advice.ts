@@ -61,14 +61,10 @@ export function explainFetchError(
       "",
     )
     .replace(/\. For more information, pass .*/, "");
-  return `${reason}; ${adviseOnReason(reason, url, names)}`;
+  return `${reason}; ${advise(reason, url, names)}`;
 }
 
-function adviseOnReason(
-  reason: string,
-  url: string,
-  names: SettingNames,
-): string {
+function advise(reason: string, url: string, names: SettingNames): string {
   if (UNKNOWN_AUTHORITY.test(reason)) {
     return `use ${names.ca} with the authority of the server, which must not have expired`;
   }

@@ -5,11 +5,6 @@
  */
 import { Buffer } from "node:buffer";
 import type { IncomingMessage } from "node:http";
-import { request } from "node:https";
-import {
-  denoHttpClient,
-  httpsOptions,
-} from "../../transports/node/https_clients.ts";
 import { bypassProxy } from "../util/proxy.ts";
 
 /** Options of {@linkcode fetchWithCa}. */
@@ -37,6 +32,8 @@ export interface FetchWithCaOptions {
   readonly body?: string | Uint8Array<ArrayBuffer> | undefined;
   /** Cancels the request and its response. */
   readonly signal?: AbortSignal | undefined;
+  /** Limits the request and its response, unless there is a `signal`. */
+  readonly timeoutMs?: number | undefined;
 }
 
 /** Statuses of responses without a body. */
@@ -58,21 +55,14 @@ export async function fetchWithCa(
   url: string | URL,
   options: FetchWithCaOptions = {},
 ): Promise<Response> {
-  const { body, ca, cert, headers = {}, key, method = "GET", signal } = options;
-  if ((cert === undefined) !== (key === undefined)) {
-    const missing = key === undefined ? "key" : "cert";
-    throw new RangeError(
-      `Cannot present a certificate: \`${missing}\` is missing. Set both \`cert\` and \`key\``,
-    );
-  }
-  for (const [name, pem] of Object.entries({ ca, cert, key })) {
-    if (pem === undefined) continue;
-    if (typeof pem === "string" && pem.includes("-----BEGIN ")) continue;
-    throw new RangeError(
-      `Cannot use \`${name}\`: it must be the content of a PEM file as a string, not the file's path or bytes`,
-    );
-  }
+  const { body, ca, cert, headers = {}, method = "GET", timeoutMs } = options;
+  checkCredentials(options);
   const target = new URL(url);
+  // The module is large, and the time to load it must not count as a timeout.
+  const tls = (ca ?? cert) &&
+    await import("../../transports/node/https_clients.ts");
+  const { signal = timeoutMs ? AbortSignal.timeout(timeoutMs) : undefined } =
+    options;
   const init: RequestInit = {
     method,
     headers,
@@ -81,16 +71,17 @@ export async function fetchWithCa(
     signal: signal ?? null,
     ...bypassProxy(target),
   };
-  if ((ca ?? cert) === undefined) return await fetch(target, init);
+  if (!tls) return await fetch(target, init);
   if (target.protocol !== "https:") {
     throw new RangeError(
       `Cannot use \`ca\` or \`cert\` with ${target.origin}: the connection is not encrypted. Use an https: URL`,
     );
   }
   if ("Deno" in globalThis) {
-    const client = denoHttpClient(target, options);
+    const client = tls.denoHttpClient(target, options);
     return await fetch(target, Object.assign(init, { client }));
   }
+  const { request } = await import("node:https");
   signal?.throwIfAborted();
   return await new Promise((resolve, reject) => {
     const length = body === undefined ? {} : {
@@ -99,7 +90,7 @@ export async function fetchWithCa(
     const sent = request(target, {
       method,
       headers: { ...length, ...headers },
-      ...httpsOptions(options),
+      ...tls.httpsOptions(options),
       signal,
     }, (message) => {
       const { headers, statusCode: status = 0 } = message;
@@ -115,6 +106,22 @@ export async function fetchWithCa(
     sent.on("error", reject);
     sent.end(body);
   });
+}
+
+function checkCredentials({ ca, cert, key }: FetchWithCaOptions): void {
+  if ((cert === undefined) !== (key === undefined)) {
+    const missing = key === undefined ? "key" : "cert";
+    throw new RangeError(
+      `Cannot present a certificate: \`${missing}\` is missing. Set both \`cert\` and \`key\``,
+    );
+  }
+  for (const [name, pem] of Object.entries({ ca, cert, key })) {
+    if (pem === undefined) continue;
+    if (typeof pem === "string" && pem.includes("-----BEGIN ")) continue;
+    throw new RangeError(
+      `Cannot use \`${name}\`: it must be the content of a PEM file as a string, not the file's path or bytes`,
+    );
+  }
 }
 
 /** Returns the body of a response. It fails if the connection breaks. */

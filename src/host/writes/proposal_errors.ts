@@ -12,7 +12,6 @@ import {
   RaftError,
   type RaftErrorCode,
   type RaftErrorOptions,
-  withAction,
 } from "../../contracts/errors.ts";
 import type { MemberContext } from "../context/context.ts";
 import type { Proposal } from "./proposal.ts";
@@ -49,11 +48,10 @@ export function withOutcome(
   outcome: "notAppended" | "unknown",
 ): RaftError {
   if (error.outcome === outcome) return error;
-  if (outcome !== "unknown") return copyError(error, { outcome, cause: error });
-  const reason =
-    `an earlier attempt may have succeeded, and the last one failed: ${error.message}`;
-  const action = "Cannot determine the outcome of the proposal";
-  return withAction(error, action, { outcome, reason });
+  const message = outcome === "unknown"
+    ? `Cannot determine the outcome of the proposal: an earlier attempt may have succeeded, and the last one failed: ${error.message}`
+    : error.message;
+  return copyError(error, { message, outcome, cause: error });
 }
 
 /** Returns the error for a command that will never be applied. */

@@ -2,6 +2,7 @@
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { after, before, describe, it, mock } from "node:test";
 import { fetchWithCa } from "../../../src/http/fetch_with_ca.ts";
+import { withResolvers } from "../../../src/util/tasks.ts";
 import {
   listen,
   type TestServer,
@@ -71,14 +72,25 @@ describe("fetchWithCa()", () => {
         await (await fetchWithCa(`https://127.0.0.1:${address.port}`, { ca }))
           .text();
       await send();
-      const running = fetchWithCa(url, { ca, method: "PUT", body: "a" });
-      const later = performance.now() + 10_000;
-      const clock = mock.method(performance, "now", () => later);
-      const second = send();
-      clock.mock.restore();
-      await second;
-      assertEquals(started.callCount(), 2);
-      assertEquals(await (await running).text(), "PUT a");
+      const [arrived, released] = [
+        withResolvers(),
+        withResolvers(),
+      ];
+      const hold = async () => {
+        arrived.resolve();
+        await released.promise;
+        return new Response("finished");
+      };
+      await withListener({ tls: HOSTS.host }, async ({ address: { port } }) => {
+        const running = fetchWithCa(`https://127.0.0.1:${port}`, { ca });
+        await arrived.promise;
+        const later = performance.now() + 10_000;
+        const clock = mock.method(performance, "now", () => later);
+        await send().finally(() => clock.mock.restore());
+        assertEquals(started.callCount(), 2);
+        released.resolve();
+        assertEquals(await (await running).text(), "finished");
+      }, hold);
     }));
 
   it("closes an idle connection even if nobody has read the last response", async () => {
