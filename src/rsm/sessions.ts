@@ -26,6 +26,7 @@
  */
 import { BATCH_NONCE, BATCH_WINDOW } from "../codec/batch.ts";
 import { hashInteger, hashText } from "../codec/hash.ts";
+import type { ProposalOutcome } from "../contracts/errors.ts";
 import type { LogIndex } from "../core/types.ts";
 import { FifoMap } from "./fifo_map.ts";
 import { limitsToArray, type SessionLimits } from "./limits.ts";
@@ -214,6 +215,12 @@ export class Sessions {
     const known = this.#active.get(key) ?? this.#inactiveRecord(key);
     return findCommand(known, ref.sequence) === undefined &&
       this.#refusal(ref, index, known) === undefined;
+  }
+
+  /** A command that a fence refuses may be the retry of one that has been applied. */
+  outcomeOfRefused(ref: SessionRef | undefined): ProposalOutcome {
+    const isNew = ref && this.isNew(ref, Infinity);
+    return isNew ? "notAppended" : "unknown";
   }
 
   /** Returns the index at which a command was applied, if the table lists it. */

@@ -112,8 +112,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "–",
     what: "a group accepts writes after its fence",
     patches: [{
-      find:
-        `this.#fence && (control === undefined || control.type === "clear")`,
+      find: `this.fence && (control === undefined || control.type === "clear")`,
       replace: `false`,
     }],
   },
@@ -123,7 +122,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     tests: DELETION_TESTS,
     what: "a group answers queries after its fence",
     patches: [{
-      find: `if (this.#fence) throw fenceError(this.#fence, "read");`,
+      find:
+        `if (this.#planner.fence) throw fenceError(this.#planner.fence, "read");`,
       replace: ``,
     }],
   },
@@ -133,7 +133,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "–",
     what: "a snapshot or backup hides the fence",
     patches: [{
-      find: `this.#fence = restored.fence;`,
+      find: `this.fence = restored.fence;`,
       replace: ``,
     }],
   },
@@ -419,7 +419,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "–",
     what: "a member that restarts forgets a final backup",
     patches: [{
-      find: `fence: this.#fence,`,
+      find: `fence: this.#planner.fence,`,
       replace: ``,
     }],
   },

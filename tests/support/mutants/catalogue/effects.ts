@@ -5,7 +5,6 @@
  */
 import type { Mutant } from "../mutant.ts";
 
-const SPECULATION = "src/rsm/speculation.ts";
 const upgradeTests = ["tests/unit/host/context/upgrades_test.ts"];
 const bankTests = ["tests/integration/simulator/runs/bank_test.ts"];
 const slowTests = ["tests/unit/machines/define/leader/slow_handlers_test.ts"];
@@ -81,7 +80,6 @@ export const EFFECTS: readonly Mutant[] = [
     what: "a leader does not record the requests that it executes",
     tests: bankTests,
     patches: [{
-      file: SPECULATION,
       find: `this.#sessions.admit(session, index, digest);`,
       replace: ``,
     }],
@@ -92,7 +90,6 @@ export const EFFECTS: readonly Mutant[] = [
     what: "a leader executes the requests of a cleared client",
     tests,
     patches: [{
-      file: SPECULATION,
       find: `this.#sessions.clear(control.client);`,
       replace: `{}`,
     }],

@@ -88,8 +88,8 @@ export const FEED_BUGS: readonly Mutant[] = [
     what: "a watch after a query's cursor misses the next entry",
     tests,
     patches: [{
-      find: `formatCursor(this.#historyId, this.stateIndex)`,
-      replace: `formatCursor(this.#historyId, this.stateIndex + 1)`,
+      find: `formatCursor(this.#planner.historyId, this.stateIndex)`,
+      replace: `formatCursor(this.#planner.historyId, this.stateIndex + 1)`,
     }],
   },
   {
@@ -118,8 +118,8 @@ export const FEED_BUGS: readonly Mutant[] = [
     what: "each leader replaces the history id",
     tests,
     patches: [{
-      find: `this.#historyId ??= entry`,
-      replace: `this.#historyId = entry`,
+      find: `this.historyId ??= entry`,
+      replace: `this.historyId = entry`,
     }],
   },
   {
@@ -128,7 +128,7 @@ export const FEED_BUGS: readonly Mutant[] = [
     what: "a member that starts from a snapshot takes another history id",
     tests,
     patches: [{
-      find: `this.#historyId = restored.historyId;`,
+      find: `this.historyId = restored.historyId;`,
       replace: ``,
     }],
   },
@@ -138,7 +138,7 @@ export const FEED_BUGS: readonly Mutant[] = [
     what: "a restored group keeps the history id of its backup",
     tests: ["tests/integration/recovery/restore_test.ts"],
     patches: [{
-      find: `this.#historyId = null;`,
+      find: `this.historyId = null;`,
       replace: ``,
     }],
   },

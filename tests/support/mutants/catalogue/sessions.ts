@@ -238,9 +238,9 @@ const RESTORE_MUTANTS: readonly Mutant[] = [
     what:
       "an installed snapshot replaces the machine's state, not the sessions",
     patches: [{
-      find: `this.#sessions = restored.sessions;`,
+      find: `this.sessions = restored.sessions;`,
       replace:
-        `if (this.#appliedIndex === 0) this.#sessions = restored.sessions;`,
+        `if (this.#runner.appliedIndex === 0) this.sessions = restored.sessions;`,
     }],
   },
   {
@@ -249,9 +249,9 @@ const RESTORE_MUTANTS: readonly Mutant[] = [
     what: "a log replay for a machine with its own disk skips the sessions",
     patches: [{
       find: `const step = session === undefined
-        ? APPLY_STEP`,
+      ? APPLY_STEP`,
       replace: `const step = session === undefined || isOnDisk
-        ? APPLY_STEP`,
+      ? APPLY_STEP`,
     }],
   },
   {
