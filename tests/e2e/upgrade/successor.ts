@@ -43,10 +43,10 @@ const RELEASE: readonly Patch[] = [
     `release: ${NEXT},`,
   ),
   before(
-    "#isOverLimit = false;\n  #tickDue",
+    "#storageFailure: RaftError | null = null;",
     `releases = new Map();
     isUpgraded(address) {
-      return address === this.#options.address ||
+      return address === this.address ||
         this.releases.get(address) >= ${NEXT};
     }
     requireUpgraded(members) {
@@ -54,9 +54,13 @@ const RELEASE: readonly Patch[] = [
       throw new RaftError("unsupported", "A member has the previous release");
     }`,
   ),
-  before(
-    "const member = this.#members.get(envelope.group);",
-    "this.releases.set(sender.address, envelope.release);",
+  after(
+    "this.transport = options.transport;\n    this.log = log;",
+    "this.address = options.address;",
+  ),
+  after(
+    "now: number): void {\n    const { events } = this.#host;",
+    "this.#host.releases.set(sender.address, envelope.release);",
   ),
   before(
     "const change = this.connections.update(address, state);",
@@ -70,8 +74,8 @@ const FIELD: readonly Patch[] = [
     "minElectionMs: z.optional(natural),\n    termStarts,\n    sentThrough: z.optional(natural),",
     "load: z.optional(natural),",
   ),
-  after(
-    "send(message: Message): void {",
+  before(
+    `if (message.type === "heartbeat") {\n      message = { minElectionMs`,
     `if (message.type === "heartbeat") message = { ...message, load: 1 };`,
   ),
   after(
@@ -99,8 +103,8 @@ const MESSAGE: readonly Patch[] = [
 
 const REQUEST: readonly Patch[] = [
   after(
-    "const stops = [",
-    `this.#host.respond("balsa.catalog.load", () => 1),`,
+    "const responders: Record<string, (request: unknown) => unknown> = {",
+    `"balsa.catalog.load": () => 1,`,
   ),
 ];
 
@@ -109,7 +113,13 @@ const ENTRY: readonly Patch[] = [
   after("const CODES = {", "pin: 100,"),
   before(`case "purge":\n      return null;`, `case "pin":`),
   before(`case "purge":\n      parseWith(nothing, content);`, `case "pin":`),
-  before(`case "purge":`, `case "pin": ${mark("entry")} return CONTROL_STEP;`),
+  {
+    ...before(
+      `case "purge":`,
+      `case "pin": ${mark("entry")} return CONTROL_STEP;`,
+    ),
+    file: "src/rsm/entry_planner.ts",
+  },
   after(
     `await this.#proposeEntry(entry, this.#toWait({}));\n  }`,
     `async pin() {
@@ -142,10 +152,10 @@ const STAGE: readonly Patch[] = [
   before(
     "async untilRemoved(",
     `async archive(name) {
-      const { archival } = await import("./entries.ts");
+      const { archival } = await import("./list/changes.ts");
       const { accessOf } = await import("../host/access.ts");
       accessOf(this.member).host.requireUpgraded(this.member.status().members);
-      await this.member.propose(archival(this.#findEntry(name)));
+      await this.member.propose(archival(this.#steps.groups.entries.all.get(name)));
     }`,
   ),
 ];
