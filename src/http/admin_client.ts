@@ -204,7 +204,9 @@ export class AdminClient {
       const advice = adviseOnCode(code, this.#names);
       return { status, body, error, text, advice, message: text + advice };
     }
-    const text = body.replace(/<[^<>]*>/g, " ").replace(/\s+/g, " ").trim()
+    const isPage = body.trimStart().startsWith("<");
+    const words = isPage ? body.replace(/<[^<>]*>/g, " ").trim() : "";
+    const text = (words || body).replace(/\s+/g, " ").trim()
       .slice(0, MAX_EXCERPT_LENGTH);
     const hint = proxyHint(this.#address.url);
     const advice =
