@@ -93,8 +93,7 @@ const messageMatchers: Readonly<Record<string, readonly string[]>> = {
   // These replace the names of the library's options with a program's flags.
   "contrib/etcd/util/log.ts": ["#line", "format"],
   "src/cli/command.ts": ["withFlagNames"],
-  // These look for a group's name in a problem, and for a quota in a refusal.
-  "src/admin/routes/member_routes.ts": ["explain"],
+  // The simulator excuses only the failures that its small quota has caused.
   "src/simulator/workloads/clients.ts": ["#sendQuery"],
 };
 

@@ -11,6 +11,7 @@ import { LocalHost } from "../host/local_host.ts";
 import { isObject } from "../util/is_object.ts";
 import type { Entries } from "./list/view.ts";
 import type { Moves } from "./moves.ts";
+import type { StepProblems } from "./reconcile/step_problems.ts";
 import type { Catalog } from "./types.ts";
 
 /** The value of `LocalHost.catalog`. */
@@ -19,6 +20,7 @@ export interface HostCatalog {
   readonly moves: Moves;
   readonly groups: {
     readonly entries: Entries;
+    readonly problems: StepProblems;
     /**
      * Finds a member even before the catalog is ready, so that the admin app
      * can show it.

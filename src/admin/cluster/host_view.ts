@@ -12,6 +12,7 @@ import {
 import type { Catalog } from "../../catalog/types.ts";
 import { findHost, ownProblems } from "../../contracts/host_metrics.ts";
 import { formatProblem } from "../../contracts/problem_list.ts";
+import type { Problem } from "../../contracts/problems.ts";
 import type { SqlAccess } from "../../contracts/sql_access.ts";
 import { accessOf, directoryOf, isHealthy } from "../../host/access.ts";
 import { isJoining } from "../../host/health/status.ts";
@@ -121,6 +122,11 @@ export class HostView {
   unclaimed(): Map<number, string> {
     const entries = this.#ofCatalog?.groups.entries.unclaimed() ?? [];
     return new Map(entries.map((one) => [one.group, describeUnclaimed(one)]));
+  }
+
+  /** Returns what keeps the catalog from starting or changing a group. */
+  catalogProblems(group: number): Problem[] {
+    return this.#ofCatalog?.groups.problems.list(this.nameOf(group)) ?? [];
   }
 
   /** Returns the selector of a group. */

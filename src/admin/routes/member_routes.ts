@@ -354,12 +354,7 @@ function explain(view: HostView, group: number): ExplanationBody {
   if (member === undefined) {
     const absence = view.absence(group);
     if (absence.status === 404) throw absence;
-    // If the catalog cannot start a group, the reason is among the host's
-    // problems.
-    const name = `group ${JSON.stringify(view.nameOf(group))}:`;
-    const causes = view.find()?.problems().filter(({ message }) =>
-      message.includes(name)
-    ) ?? [];
+    const causes = view.catalogProblems(group);
     return {
       serving: false,
       reasons: [absence.message, ...causes.map(formatProblem)],

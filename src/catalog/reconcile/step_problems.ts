@@ -23,7 +23,7 @@ export class StepProblems {
   readonly #host: LocalHost;
   readonly #onProblem: ((problem: CatalogProblem) => void) | undefined;
   /** The latest problem of each step. */
-  readonly #latest = new Map<string, [message: string, IsOngoing]>();
+  readonly #latest = new Map<string, [CatalogProblem, IsOngoing]>();
   /** When this host first saw each unfinished stage. */
   readonly #pendingSince = new WeakMap<CatalogEntry, number>();
 
@@ -32,11 +32,14 @@ export class StepProblems {
     this.#onProblem = onProblem;
   }
 
-  list(): Problem[] {
+  /** @param only Leaves out the problems of other names. */
+  list(only?: string): Problem[] {
     const problems: Problem[] = [];
-    for (const [subject, [message, isOngoing]] of this.#latest) {
+    for (const [subject, [{ message, name }, isOngoing]] of this.#latest) {
       if (!isOngoing()) this.#latest.delete(subject);
-      else problems.push({ code: "catalogBlocked", subject, message });
+      else if (only === undefined || only === name) {
+        problems.push({ code: "catalogBlocked", subject, message });
+      }
     }
     return problems;
   }
@@ -98,8 +101,8 @@ export class StepProblems {
    */
   #report(step: string, problem: CatalogProblem, isOngoing: IsOngoing): void {
     const [known] = this.#latest.get(step) ?? [];
-    this.#latest.set(step, [problem.message, isOngoing]);
-    if (known === problem.message) return;
+    this.#latest.set(step, [problem, isOngoing]);
+    if (known?.message === problem.message) return;
     this.#host.problems.review();
     try {
       this.#onProblem?.(problem);
