@@ -435,7 +435,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
   },
   {
     id: "catalog-starts-a-partial-draft",
-    tests: RESTORE_TESTS,
+    tests: ["tests/unit/catalog/next_action_test.ts"],
     hazard: "–",
     what: "a builder starts a draft whose data is incomplete",
     patches: [{
