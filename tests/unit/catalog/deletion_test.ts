@@ -9,7 +9,7 @@ import { LocalGroup } from "../../../src/host/local_group.ts";
 import { MIN_SKIP } from "../../../src/codec/recovery_term.ts";
 import { skipEntry } from "../../../src/rsm/restore_group.ts";
 import { present } from "../../support/present.ts";
-import { until } from "../../support/waiting.ts";
+import { sleep, until } from "../../support/waiting.ts";
 import {
   addressOf,
   has,
@@ -85,6 +85,22 @@ describe("a deletion", () => {
       hosts.network.heal();
       assertEquals(await has(await catalog.create("a"), "old"), false);
       await assertRejects(() => put(old, "late"), RaftError);
+    }));
+
+  it("is listed as a problem while it waits for the group's quorum", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog } = await cutOffGroup(hosts);
+      await catalog.member.propose(deletion("a", false));
+      const isListed = () =>
+        catalog.member.problems().some(({ message }) =>
+          message.includes('Group "a" is being deleted, which needs its quorum')
+        );
+      assertEquals(isListed(), false);
+      // The catalog reports a change after 15 seconds at one stage.
+      await sleep(15_000);
+      await until(isListed);
+      hosts.network.heal();
+      await until(() => !isListed());
     }));
 
   it("waits for all current hosts when forced", () =>
