@@ -158,6 +158,7 @@ const BUGS: readonly Bug[] = [
   },
   {
     id: "pending-work-is-hidden",
+    tests: ["tests/unit/catalog/deletion_test.ts"],
     what: "no problem shows a change that cannot finish",
     patches: [{
       find: `this.problems.reportIfStuck(entry, isOngoing);`,
@@ -218,6 +219,7 @@ const BUGS: readonly Bug[] = [
   },
   {
     id: "creation-keeps-a-lost-number",
+    tests: ["tests/unit/catalog/next_step_test.ts"],
     hazard: "H87",
     what: "a creation that began before a recovery reuses a group number",
     patches: [{
