@@ -15,21 +15,13 @@ import type {
   LogIndex,
   MemberAddress,
   MemberId,
+  Term,
 } from "../../core/types.ts";
 import { setNewest } from "../../util/maps.ts";
 import type { Sender } from "../engine/peer_connections.ts";
 import { Conflicts, detectConflict, isVoteRequest } from "./conflicts.ts";
 import type { MemberLocations } from "./locations.ts";
 import type { ReceivedRequests } from "./received_requests.ts";
-import {
-  isLeaderMessage,
-  isMovedCandidate,
-  isMovedLeader,
-  isOutdatedLeader,
-  isSecondProcess,
-  matchesStorage,
-  type VoteRequest,
-} from "./senders.ts";
 
 /** One member of the group. The local member has a `Peer` too. */
 interface Peer {
@@ -40,8 +32,8 @@ interface Peer {
    * request or a deposed leader's message from a different address.
    */
   candidateAddress: string | null;
-  /** The last accepted vote request. */
-  voteRequest: VoteRequest | null;
+  /** Term and address of the last accepted vote request. */
+  voteRequest: { readonly term: Term; readonly address: string } | null;
   /** The member's address in the configuration in force. */
   readonly configured: string;
   /** The storage id that is registered for the member in the configuration. */
@@ -356,9 +348,8 @@ export class Peers {
   ): IgnoredReason | null {
     const { message, clusterId = 0 } = envelope;
     const { address, storageId } = sender;
-    const core = this.#core;
-    const isForOther = message.to !== core.id;
-    const kind = detectConflict(core, envelope);
+    const isForOther = message.to !== this.#core.id;
+    const kind = detectConflict(this.#core, envelope);
     // A new member can have the address of a removed one, and get its messages.
     if (isForOther && kind !== "sameId") return "wrongReceiver";
     if (kind === null) this.conflicts.resolve(address);
@@ -369,14 +360,12 @@ export class Peers {
     if (kind === "otherMembers") return kind;
     const peer = this.#peers.get(message.from);
     if (peer === undefined) return this.#admitUnknownPeer(sender, message);
-    if (isSecondProcess(core, peer.voteRequest, sender, message)) {
-      return "wrongAddress";
-    }
+    if (this.#isSecondProcess(peer, sender, message)) return "wrongAddress";
     if (peer.address !== address) {
-      const isSameStorage = matchesStorage(peer.registered, storageId);
+      const isSameStorage = matchesStorage(peer, storageId);
       if (
         isSameStorage &&
-        (isMovedCandidate(core, message) || isOutdatedLeader(core, message))
+        (this.#isMovedCandidate(message) || this.#isOutdatedLeader(message))
       ) {
         peer.candidateAddress = address;
         recordVoteRequest(peer, sender, message);
@@ -388,7 +377,7 @@ export class Peers {
       const hasArrived = address === configured &&
         move?.isFromOperator === false;
       const hasMoved = isSameStorage &&
-        (this.#isMovedMember(sender, message) || isMovedLeader(core, message));
+        (this.#isMovedMember(sender, message) || this.#isMovedLeader(message));
       if (!hasArrived && !hasMoved) return "wrongAddress";
       const isConfirmed = move?.isUnsure === true && move.address === address;
       this.#moves.set(
@@ -459,6 +448,62 @@ export class Peers {
   }
 
   /**
+   * Returns true if this member must ignore a vote request, because it may
+   * already have voted for another process in this term.
+   *
+   * A copy of the data directory may still run at another address of the
+   * candidate. The two processes must not both get this member's vote in the
+   * same term (H58). After a restart, this member does not know which process
+   * got its vote.
+   */
+  #isSecondProcess(
+    { voteRequest }: Peer,
+    { address }: Sender,
+    { from, term, type }: Message,
+  ): boolean {
+    const { term: ownTerm, vote } = this.#core;
+    if (type !== "requestVote" || term !== ownTerm || vote !== from) {
+      return false;
+    }
+    return voteRequest?.term !== term || voteRequest.address !== address;
+  }
+
+  /**
+   * Returns true if a leader sends from an address that this member's
+   * configuration does not have yet. The entry with the new address may be
+   * among those that the leader sends.
+   */
+  #isMovedLeader({ term, type }: Message): boolean {
+    return isLeaderMessage(type) && term >= this.#core.term;
+  }
+
+  /**
+   * Returns true if a candidate at an unknown address has a more up-to-date
+   * log. This member may then be missing the entry with that address, and the
+   * candidate may need its vote.
+   */
+  #isMovedCandidate(message: Message): boolean {
+    if (!isVoteRequest(message)) return false;
+    const { lastIndex } = this.#core;
+    const lastTerm = this.#core.termAt(lastIndex) ?? 0;
+    const { lastLogIndex, lastLogTerm } = message;
+    return lastLogTerm > lastTerm ||
+      lastLogTerm === lastTerm && lastLogIndex > lastIndex;
+  }
+
+  /**
+   * Returns true if a message from an unknown address comes from the leader of
+   * an earlier term, and this member has no leader.
+   *
+   * This member must respond with its term (H04), or it would stay cut off: a
+   * leader that ignores candidates has no other way to learn of the new term.
+   */
+  #isOutdatedLeader({ term, type }: Message): boolean {
+    const { leader, term: ownTerm } = this.#core;
+    return isLeaderMessage(type) && term < ownTerm && leader === null;
+  }
+
+  /**
    * Returns true if the sender belongs to a different group that has the same
    * id as this group.
    */
@@ -523,10 +568,29 @@ export class Peers {
   }
 }
 
+/**
+ * Returns true if a sender at an unexpected address uses the data directory
+ * that is registered for the member. If none is registered, any directory is
+ * accepted.
+ */
+function matchesStorage(
+  { registered }: Peer,
+  storageId: string | null,
+): boolean {
+  return storageId !== null &&
+    (registered === null || registered === storageId);
+}
+
 function recordVoteRequest(
   peer: Peer,
   { address }: Sender,
   { term, type }: Message,
 ): void {
   if (type === "requestVote") peer.voteRequest = { term, address };
+}
+
+/** Returns true if only leaders send messages of this type. */
+function isLeaderMessage(type: Message["type"]): boolean {
+  return type === "appendEntries" || type === "heartbeat" ||
+    type === "installSnapshot" || type === "quiesce";
 }

@@ -237,7 +237,7 @@ const PEER_MUTANTS: readonly Mutant[] = [
       "tests/integration/host/peers/moved_elections_test.ts",
     ],
     patches: [{
-      find: `isSecondProcess(core, peer.voteRequest, sender, message)`,
+      find: `this.#isSecondProcess(peer, sender, message)`,
       replace: `false`,
     }],
   },
