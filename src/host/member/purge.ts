@@ -1,15 +1,13 @@
 /**
- * Erases deleted data from everything that a member keeps.
+ * The steps of a purge that concern data outside the log and the snapshots.
  *
  * @module
  */
 import { RaftError } from "../../contracts/errors.ts";
-import { requirePurge } from "../../contracts/storage.ts";
-import { encodeControlEntry, fenceError } from "../../rsm/control_entries.ts";
+import { fenceError } from "../../rsm/control_entries.ts";
 import type { LogIndex } from "../../core/types.ts";
 import { sleep } from "../../util/timers.ts";
 import type { ForwardableWait, Wait } from "../calls/pending_call.ts";
-import type { WaitOptions } from "../options.ts";
 import type { Member } from "./member.ts";
 
 type PurgeParts = Pick<Member, "context" | "feed" | "phase" | "runner">;
@@ -19,42 +17,12 @@ const POLL_MS = 20;
 const READER_GRACE_MS = 1_000;
 
 /**
- * See `RaftGroup.purge`.
- *
- * @param propose Commits an entry behind the caller's earlier commands.
- */
-export async function purgeMember<C, R, Q, A>(
-  member: Member<C, R, Q, A>,
-  { options, wait }: { options: WaitOptions; wait: ForwardableWait },
-  propose: (entry: Uint8Array) => Promise<{ index: LogIndex }>,
-): Promise<void> {
-  const { context, group, runner, snapshots } = member;
-  const purgeStorage = requirePurge(context.engine.storage);
-  if (runner.hasOwnDisk) {
-    const message = "Cannot purge: the state machine has its own disk";
-    throw new RaftError("unsupported", message);
-  }
-  let index = runner.appliedIndex;
-  if (!context.isWitness) {
-    await untilMigrated(member, wait);
-    await runner.internals.erasure?.preparePurge(options);
-    // The entry follows all deletions. Once this member has applied it, it
-    // accepts no earlier entry or snapshot, so nothing can bring them back.
-    ({ index } = await propose(encodeControlEntry({ type: "purge" })));
-  }
-  // The member may have failed right after applying the entry.
-  member.assertNotStopped();
-  await snapshots.purge(wait, () => purgeStorage(group));
-  await dropHistory(member, index, wait);
-}
-
-/**
  * Waits until all rows are rewritten. Queries stop showing what a migration drops
  * as soon as its release runs, but old rows still contain it.
  *
  * @throws {RaftError} `timeout`, with the reason as far as this member knows it.
  */
-async function untilMigrated<C, R, Q, A>(
+export async function untilMigrated<C, R, Q, A>(
   member: Member<C, R, Q, A>,
   wait: ForwardableWait,
 ): Promise<void> {
@@ -85,7 +53,7 @@ async function untilMigrated<C, R, Q, A>(
 }
 
 /** Stops serving the events and changes before the `PurgeEntry` at `index`. */
-async function dropHistory(
+export async function dropHistory(
   member: PurgeParts,
   index: LogIndex,
   wait: Wait,
