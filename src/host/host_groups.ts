@@ -14,6 +14,7 @@ import type {
 } from "../contracts/storage.ts";
 import type { GroupId } from "../core/types.ts";
 import { runDetached } from "../util/async_context.ts";
+import { getOrAdd } from "../util/maps.ts";
 import { withResolvers } from "../util/tasks.ts";
 import type { HostEngine } from "./engine/host_engine.ts";
 import { Member } from "./member/member.ts";
@@ -108,10 +109,8 @@ export class HostGroups {
 
   /** Kept here, so that deduplication survives the restart of a group. */
   receivedRequestsOf(group: GroupId): ReceivedRequests {
-    const requests = this.#receivedRequests.get(group) ??
-      new ReceivedRequests();
-    this.#receivedRequests.set(group, requests);
-    return requests;
+    const create = () => new ReceivedRequests();
+    return getOrAdd(this.#receivedRequests, group, create);
   }
 
   /** Registers the groups that were found in the storage. */

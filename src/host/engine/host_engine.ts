@@ -131,14 +131,10 @@ export class HostEngine implements TransportHandler {
       this.turns.request();
     });
     this.turns = new TurnLoop(this, options.onWork);
-    const { members } = this.turns;
-    this.events = new HostEvents(this, (address) => {
-      const groups = [...members.values()].map(({ peers }) => peers);
-      return groups.some((peers) => peers.wasRemoved(address)) &&
-        !groups.some(({ addresses }) => addresses.includes(address));
-    });
+    this.events = new HostEvents(this);
     this.problems = new ProblemList(log, () => {
-      for (const member of members.values()) this.turns.reportChange(member);
+      const { turns } = this;
+      for (const member of turns.members.values()) turns.reportChange(member);
     });
     this.inspections = new Inspections(this);
     this.problems.add(() => options.memory.problems());
@@ -179,6 +175,13 @@ export class HostEngine implements TransportHandler {
     this.turns.delete(member);
     if (this.turns.members.size === 0) this.inspections.stop();
     this.events.stream.emit({ type: "stopped", group, id, reason });
+  }
+
+  /** Returns true if all members of another host were removed. */
+  hasLeft(address: string): boolean {
+    const groups = [...this.turns.members.values()].map(({ peers }) => peers);
+    return groups.some((peers) => peers.wasRemoved(address)) &&
+      !groups.some(({ addresses }) => addresses.includes(address));
   }
 
   /** Ends all turns. All members must have stopped already. */

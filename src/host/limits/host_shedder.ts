@@ -48,9 +48,6 @@ export class HostShedder extends LoadShedder {
  */
 export class MemberShedder extends LoadShedder {
   readonly #host: HostShedder;
-  readonly #clock: Pick<Clock, "now">;
-  readonly #timeoutMs: number;
-  readonly #countWaiting: () => number;
   readonly #core: Pick<RawNode, "leader">;
   /** True from a call's timeout until the group makes progress again. */
   #isStuck = false;
@@ -64,9 +61,6 @@ export class MemberShedder extends LoadShedder {
   ) {
     super(clock, timeoutMs, countWaiting);
     this.#host = host;
-    this.#clock = clock;
-    this.#timeoutMs = timeoutMs;
-    this.#countWaiting = countWaiting;
     this.#core = core;
   }
 
@@ -76,7 +70,7 @@ export class MemberShedder extends LoadShedder {
    */
   get waitsForHost(): boolean {
     return this.#core.leader !== null && !this.#isStuck &&
-      this.#countWaiting() > 0;
+      this.countWaiting() > 0;
   }
 
   override check(
@@ -94,7 +88,7 @@ export class MemberShedder extends LoadShedder {
   override admit(deadline: number): number {
     const { tickets } = this.#host;
     if (!tickets.has(this)) {
-      const latest = this.#clock.now() + this.#timeoutMs;
+      const latest = this.clock.now() + this.timeoutMs;
       tickets.set(this, this.#host.admit(Math.min(deadline, latest)));
     }
     return super.admit(deadline);

@@ -60,9 +60,9 @@ class Interval implements Throughput {
 }
 
 export class LoadShedder {
-  readonly #clock: Pick<Clock, "now">;
-  readonly #timeoutMs: number;
-  readonly #countWaiting: () => number;
+  protected readonly clock: Pick<Clock, "now">;
+  protected readonly timeoutMs: number;
+  protected readonly countWaiting: () => number;
   #lastTicket = EXEMPT;
   #lastDeadline = 0;
   #hasProgressed = false;
@@ -83,9 +83,9 @@ export class LoadShedder {
     timeoutMs: number,
     countWaiting: () => number,
   ) {
-    this.#clock = clock;
-    this.#timeoutMs = timeoutMs;
-    this.#countWaiting = countWaiting;
+    this.clock = clock;
+    this.timeoutMs = timeoutMs;
+    this.countWaiting = countWaiting;
   }
 
   protected get isStanding(): boolean {
@@ -100,12 +100,12 @@ export class LoadShedder {
   ): RaftError | null {
     const interval = this.#interval;
     if (this.#first === undefined || interval === undefined) return null;
-    const now = this.#clock.now();
+    const now = this.clock.now();
     const leftMs = Math.round(deadline - now);
     const maxCount = this.#isShedding
       ? Infinity
       : MAX_GROWTH * interval.backlog;
-    const count = Math.min(this.#countWaiting(), maxCount);
+    const count = Math.min(this.countWaiting(), maxCount);
     const idleMs = count > 0 ? 0 : this.#idleMs(now);
     const isOver = idleMs * INTERVALS_PER_TIMEOUT > leftMs;
     if (isOver || this.#hasEnded(now)) this.reset();
@@ -153,7 +153,7 @@ export class LoadShedder {
   sample(now: number): void {
     const hasProgressed = this.#hasProgressed;
     this.#hasProgressed = false;
-    const count = this.#countWaiting();
+    const count = this.countWaiting();
     // Not every call passes through `check`, and an idle member stops sampling.
     if (this.#hasEnded(now)) this.reset();
     this.#wasEmpty = count === 0;
@@ -172,7 +172,7 @@ export class LoadShedder {
     interval.ms = ms;
     // Any caller can set the last deadline, so its influence is bounded.
     const askedMs = Math.max(this.#lastDeadline - startedAt, MIN_TIMEOUT_MS);
-    if (ms * INTERVALS_PER_TIMEOUT <= Math.min(askedMs, this.#timeoutMs)) {
+    if (ms * INTERVALS_PER_TIMEOUT <= Math.min(askedMs, this.timeoutMs)) {
       return;
     }
     interval.isOverdue = true;
@@ -192,7 +192,7 @@ export class LoadShedder {
   }
 
   #hasEnded(now: number): boolean {
-    const intervalMs = this.#timeoutMs / INTERVALS_PER_TIMEOUT;
+    const intervalMs = this.timeoutMs / INTERVALS_PER_TIMEOUT;
     return this.#wasEmpty &&
       this.#idleMs(now) > Math.min(intervalMs, MAX_IDLE_MS);
   }

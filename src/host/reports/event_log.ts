@@ -38,37 +38,25 @@ export interface EventLogHost {
   readonly clock: Clock;
   readonly directory: GroupDirectory;
   readonly log: Log;
+  hasLeft(address: string): boolean;
 }
 
 export class HostEventLog {
-  readonly #log: Log;
-  readonly #directory: GroupDirectory;
-  readonly #clock: Clock;
+  readonly #host: EventLogHost;
   readonly #waiting: ReadonlyMap<GroupId, Waiting>;
-  readonly #hasLeft: (address: string) => boolean;
   /** By the address of the other host. */
   readonly #outages = new Map<string, Outage>();
   #waitTimer: number | null = null;
   #isClosed = false;
 
-  /**
-   * @param waiting The groups that are waiting. The host keeps the map current.
-   * @param hasLeft Returns true if all members of a host were removed.
-   */
-  constructor(
-    { clock, directory, log }: EventLogHost,
-    waiting: ReadonlyMap<GroupId, Waiting>,
-    hasLeft: (address: string) => boolean,
-  ) {
-    this.#log = log;
-    this.#directory = directory;
-    this.#clock = clock;
+  /** @param waiting The groups that are waiting. The host keeps the map current. */
+  constructor(host: EventLogHost, waiting: ReadonlyMap<GroupId, Waiting>) {
+    this.#host = host;
     this.#waiting = waiting;
-    this.#hasLeft = hasLeft;
   }
 
   write(event: HostEvent): void {
-    if (!this.#log.isOn || this.#isClosed) return;
+    if (!this.#host.log.isOn || this.#isClosed) return;
     switch (event.type) {
       case "peer":
         return this.#logPeerState(event.address, event.state);
@@ -85,7 +73,7 @@ export class HostEventLog {
         // and a network may duplicate messages.
         if (reason === "unknownGroup" || reason === "repeated") return;
         const text = `ignored a message from member ${from} of group ${
-          this.#directory.selectorOf(group)
+          this.#host.directory.selectorOf(group)
         } at ${address}: ${reason}`;
         // A host with a new disk still gets the messages for its former members.
         if (reason === "wrongReceiver") return this.#info(event.type, text);
@@ -100,8 +88,8 @@ export class HostEventLog {
         return this.#info(event.type, this.#describeWaiting(event));
       case "stopped": {
         const { group, id, reason } = event;
-        const selector = this.#directory.selectorOf(group);
-        return logStop(this.#log.ofMember(group, id, selector), reason);
+        const selector = this.#host.directory.selectorOf(group);
+        return logStop(this.#host.log.ofMember(group, id, selector), reason);
       }
       case "dropped":
         // Events are dropped only for subscribers, never for the log.
@@ -116,13 +104,13 @@ export class HostEventLog {
     this.#isClosed = true;
     this.cancelReminder();
     for (const { timer } of this.#outages.values()) {
-      if (timer !== null) this.#clock.clearTimer(timer);
+      if (timer !== null) this.#host.clock.clearTimer(timer);
     }
   }
 
   /** Called when no group is waiting. The timer would delay hibernation. */
   cancelReminder(): void {
-    if (this.#waitTimer !== null) this.#clock.clearTimer(this.#waitTimer);
+    if (this.#waitTimer !== null) this.#host.clock.clearTimer(this.#waitTimer);
     this.#waitTimer = null;
   }
 
@@ -134,7 +122,7 @@ export class HostEventLog {
       if (known?.timer === null) {
         return this.#warn("peer", `${address} is connected again`);
       }
-      if (known !== undefined) this.#clock.clearTimer(known.timer);
+      if (known !== undefined) this.#host.clock.clearTimer(known.timer);
       return this.#info("peer", `${address} is connected`);
     }
     const reason = state.type === "unreachable"
@@ -142,9 +130,9 @@ export class HostEventLog {
       : `the handshake with ${address} failed: ${state.reason}`;
     const outage: Outage = known ?? {
       reason,
-      timer: this.#clock.setTimer(() => {
+      timer: this.#host.clock.setTimer(() => {
         // A removed member is expected to stop.
-        if (this.#hasLeft(address)) {
+        if (this.#host.hasLeft(address)) {
           this.#outages.delete(address);
           return;
         }
@@ -160,7 +148,7 @@ export class HostEventLog {
   }
 
   #remindAfter(delayMs: number): number {
-    return this.#clock.setTimer(() => {
+    return this.#host.clock.setTimer(() => {
       const [oldest] = this.#waiting.values();
       this.#waitTimer = null;
       if (oldest === undefined) return;
@@ -172,16 +160,18 @@ export class HostEventLog {
   }
 
   #describeWaiting({ group, reason }: Waiting): string {
-    const selector = this.#directory.selectorOf(group);
+    const selector = this.#host.directory.selectorOf(group);
     return `group ${selector} cannot start yet: ${reason}`;
   }
 
   #warn(event: string, text: string): void {
-    this.#log.write("warn", event, `${this.#log.subject}: ${text}`);
+    const { log } = this.#host;
+    log.write("warn", event, `${log.subject}: ${text}`);
   }
 
   #info(event: string, text: string): void {
-    this.#log.write("info", event, `${this.#log.subject}: ${text}`);
+    const { log } = this.#host;
+    log.write("info", event, `${log.subject}: ${text}`);
   }
 }
 

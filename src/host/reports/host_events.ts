@@ -46,10 +46,9 @@ export class HostEvents {
   #ignoredCount = 0;
   #refusedCount = 0;
 
-  /** @param hasLeft Returns true if all members of another host were removed. */
-  constructor(host: EventHost, hasLeft: (address: string) => boolean) {
+  constructor(host: EventHost) {
     this.#host = host;
-    this.#eventLog = new HostEventLog(host, this.#waiting, hasLeft);
+    this.#eventLog = new HostEventLog(host, this.#waiting);
     this.stream.observer = (event) => this.#eventLog.write(event);
   }
 

@@ -22,7 +22,7 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     what: "a caller with a long timeout switches load shedding off",
     tests: ["tests/integration/host/calls/load_shedder_test.ts"],
     patches: [{
-      find: `Math.min(askedMs, this.#timeoutMs)`,
+      find: `Math.min(askedMs, this.timeoutMs)`,
       replace: `askedMs`,
     }],
   },

@@ -119,9 +119,9 @@ describe("The log of a host", () => {
         clock,
         directory: new GroupDirectory(),
         log: new Log(toLogSink(logger), "a"),
+        hasLeft: () => false,
       },
       waiting,
-      () => false,
     );
     const wait = (group: number, reason: string) => {
       waiting.set(group, { group, reason });
