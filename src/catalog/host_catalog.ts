@@ -5,6 +5,7 @@
  * @module
  */
 import type { GroupId } from "../core/types.ts";
+import { directoryOf } from "../host/access.ts";
 import { LocalGroup } from "../host/local_group.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { LocalHost } from "../host/local_host.ts";
@@ -14,7 +15,7 @@ import type { Moves } from "./moves.ts";
 import type { StepProblems } from "./reconcile/step_problems.ts";
 import type { Catalog } from "./types.ts";
 
-/** The value of `LocalHost.catalog`. */
+/** The value of `GroupDirectory.started`. */
 export interface HostCatalog {
   readonly catalog: Catalog<AnyGroup>;
   readonly moves: Moves;
@@ -35,8 +36,9 @@ export function isCatalog(value: unknown): value is Catalog<unknown> {
 
 /** Returns `undefined` unless `host` is a host that has started a catalog. */
 export function findCatalog(host: unknown): HostCatalog | undefined {
+  if (!(host instanceof LocalHost)) return undefined;
   // The host is a lower layer, and cannot name this type.
-  return host instanceof LocalHost ? host.catalog as HostCatalog : undefined;
+  return host.directory.started as HostCatalog | undefined;
 }
 
 /** Maps a catalog or its member to the host. Returns other values unchanged. */
@@ -51,11 +53,6 @@ export function widenCatalog<T>(target: T | Catalog<unknown>): T | LocalHost {
  * Waits until `host` has started a catalog. Never settles if it starts none.
  */
 export async function untilCatalog(host: object): Promise<Catalog<AnyGroup>> {
-  for (;;) {
-    const found = findCatalog(host);
-    if (found !== undefined) return found.catalog;
-    await new Promise<void>((resolve) => {
-      if (host instanceof LocalHost) host.catalogWaiters.push(resolve);
-    });
-  }
+  const started = await directoryOf(host).untilStarted();
+  return (started as HostCatalog).catalog;
 }

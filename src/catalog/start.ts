@@ -158,8 +158,7 @@ function assemble(
   const catalog = new LocalCatalog(steps, ready);
   addResponders(groups);
   const started: HostCatalog = { catalog, groups, moves: new Moves(steps) };
-  host.catalog = started;
-  for (const wake of host.catalogWaiters.splice(0)) wake();
+  host.directory.publish(started);
   void runRevivals(steps);
   groups.run(resolve).catch((error) => {
     // An unreadable record has already stopped the member.

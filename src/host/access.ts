@@ -122,14 +122,15 @@ export function catalogAccessOf(host: object): CatalogAccess | undefined {
   if (!(host instanceof LocalHost)) return undefined;
   return {
     host: LocalHost.engineOf(host),
-    findCatalog: () => (host.catalog as { catalog?: GroupLookup })?.catalog,
+    findCatalog: () =>
+      (host.directory.started as { catalog?: GroupLookup })?.catalog,
   };
 }
 
 /** Returns an empty directory unless `host` is a `RaftHost` in this thread. */
 export function directoryOf(
   host: object,
-): Pick<GroupDirectory, "hasCatalog" | "selectorOf"> {
+): Pick<GroupDirectory, "hasCatalog" | "selectorOf" | "untilStarted"> {
   return host instanceof LocalHost ? host.directory : new GroupDirectory();
 }
 

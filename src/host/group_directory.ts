@@ -6,6 +6,7 @@
  */
 import type { GroupId } from "../core/types.ts";
 import { formatSelector } from "../util/group_selector.ts";
+import { withResolvers } from "../util/tasks.ts";
 
 /** A host of the catalog, and its role in the catalog's groups. */
 interface ListedHost {
@@ -29,10 +30,20 @@ export class GroupDirectory {
   readonly #names = new Map<GroupId, string>();
   #hasCatalog = false;
   #listing: GroupListing | undefined;
+  #started: object | undefined;
+  readonly #firstStart = withResolvers<object>();
 
   /** If true, operators write a group's number as "number:7". */
   get hasCatalog(): boolean {
     return this.#hasCatalog;
+  }
+
+  /**
+   * The `HostCatalog`, once it accepts calls. The host only passes it on, to the
+   * layers that can name its type.
+   */
+  get started(): object | undefined {
+    return this.#started;
   }
 
   /** Called before the catalog's own group starts, whose label depends on it. */
@@ -43,6 +54,17 @@ export class GroupDirectory {
   /** Called once the catalog runs. */
   attach(listing: GroupListing): void {
     this.#listing = listing;
+  }
+
+  /** Called once the catalog accepts calls. */
+  publish(started: object): void {
+    this.#started = started;
+    this.#firstStart.resolve(started);
+  }
+
+  /** Never settles if the host starts no catalog. */
+  async untilStarted(): Promise<object> {
+    return this.#started ?? await this.#firstStart.promise;
   }
 
   setName(group: GroupId, name: string): void {

@@ -100,9 +100,6 @@ export class LocalHost implements GroupHost {
   /** The problems that affect all members. */
   readonly problems: ProblemList;
   readonly directory: GroupDirectory;
-  /** A catalog sets this when it starts, and then wakes the `catalogWaiters`. */
-  catalog: object | undefined;
-  readonly catalogWaiters: (() => void)[] = [];
   readonly #options: HostSettings;
   readonly #use: HostUse;
   readonly #engine: HostEngine;
@@ -307,7 +304,7 @@ export class LocalHost implements GroupHost {
 
   /** From its next start, a group with a quota of its own ignores the host's. */
   exemptFromQuota(group: GroupId): void {
-    this.#engine.limits.memory.exempt.add(group);
+    this.#engine.limits.memory.exempt(group);
   }
 
   /** Returns the settings that a group with these options has on this host. */

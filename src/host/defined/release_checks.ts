@@ -94,7 +94,7 @@ export class ReleaseChecks {
   #reportLoaded(): void {
     const { engine, quota, runner } = this.#context;
     if (runner.appliedIndex < this.#startIndex) return;
-    if (engine.limits.memory.loading.delete(runner)) quota?.update();
+    if (engine.limits.memory.endLoading(runner)) quota?.update();
   }
 
   /**

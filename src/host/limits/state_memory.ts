@@ -78,9 +78,9 @@ export class StateMemory {
   /** Number of members that share the host's quota. */
   sharerCount = 0;
   /** Groups that are exempt from the host's quota if they have their own. */
-  readonly exempt = new Set<GroupId>();
+  readonly #exempt = new Set<GroupId>();
   /** The runners that are still reading their stored snapshot or log. */
-  readonly loading = new Set<object>();
+  readonly #loading = new Set<object>();
   readonly #usages = new Set<Usage>();
   /**
    * The unused part of all guaranteed minimums, by scale. Every command needs
@@ -106,6 +106,27 @@ export class StateMemory {
   /** Read on first use, because Deno needs a permission for it. */
   get maxBytes(): number {
     return this.#maxBytes ??= this.#findMaxBytes();
+  }
+
+  get isLoading(): boolean {
+    return this.#loading.size > 0;
+  }
+
+  beginLoading(runner: object): void {
+    this.#loading.add(runner);
+  }
+
+  /** Returns false if the runner was not loading. */
+  endLoading(runner: object): boolean {
+    return this.#loading.delete(runner);
+  }
+
+  exempt(group: GroupId): void {
+    this.#exempt.add(group);
+  }
+
+  isExempt(group: GroupId): boolean {
+    return this.#exempt.has(group);
   }
 
   add(usage: Usage): void {
@@ -249,7 +270,7 @@ export class StateQuota {
 
   /** True while the quota includes room that a loading group may take. */
   get isProvisional(): boolean {
-    return this.#usage.isSharer && this.#memory.loading.size > 0;
+    return this.#usage.isSharer && this.#memory.isLoading;
   }
 
   /** See `Quota`. */

@@ -94,7 +94,7 @@ export async function startGroup<C, R, Q, A, E>(
       // From now on, calls are refused, even before the member knows its role.
       runner.skipTo(0);
     }
-    if (found && runner.internals.quota) memory.loading.add(runner);
+    if (found && runner.internals.quota) memory.beginLoading(runner);
     const divergence = await tombstones.loadDivergence(settings, !found);
     const stored = await withUncommitted(storage, initial);
     await runner.open();
@@ -118,7 +118,7 @@ export async function startGroup<C, R, Q, A, E>(
     if (isAlone) discovery.watchForOtherCluster(given, member);
     return local;
   } catch (error) {
-    memory.loading.delete(runner);
+    memory.endLoading(runner);
     // Do not mask the original error.
     await closeMachine(runner, clock).catch(() => {});
     throw error;
