@@ -141,11 +141,10 @@ export function decideBegin(
   name: string,
   plan: MovePlan,
 ): CallStep<MovePlan> {
+  if (committed?.succeeded) return done(plan);
   const entry = list.all.get(name);
-  // Only the list tells whose plan counts. `beginMove` also succeeds if it finds the
-  // entry changed, and does nothing.
-  const recorded = moveOf(entry);
-  if (recorded !== undefined) return done(recorded);
+  const other = moveOf(entry);
+  if (other !== undefined) return done(other);
   if (entry?.stage === "active" && entry.group === plan.group && !committed) {
     return commit(beginMove(entry, plan));
   }

@@ -269,7 +269,7 @@ export function decision(
   };
 }
 
-/** Records the plan of a move, unless the name is being restored. */
+/** Records the plan of a move. Succeeds if the entry is unchanged, and has no draft. */
 export function beginMove(entry: ActiveEntry, move: MovePlan): KvTxn {
   const { group, isRestored, name } = entry;
   const begin = ifUnchanged(entry, [
@@ -277,7 +277,7 @@ export function beginMove(entry: ActiveEntry, move: MovePlan): KvTxn {
     store(MOVING + name, null),
   ]);
   const hasNoDraft = { key: NAMES + draftOf(name), exists: false };
-  return { type: "txn", if: [hasNoDraft], then: [begin] };
+  return { ...begin, if: [...begin.if ?? [], hasNoDraft] };
 }
 
 /** Ends a move that has arrived at `to`. Its fenced group needs no quorum for this. */

@@ -248,6 +248,16 @@ describe("a move", () => {
     assertEquals(overtaken.next().value, { type: "done", result: plan });
   });
 
+  it("keeps its own plan, even if another mover has finished it", () => {
+    const { model, plan } = listWith("active");
+    const step = decideBegin(model, "a", plan);
+    assert(step.type === "commit");
+    const state = { list: model.list, committed: model.apply(step.change) };
+    // A host that lags applies both changes before the call continues.
+    trace(model.perform(decideFinish, "a", plan));
+    assertEquals(decideBegin(state, "a", plan), { type: "done", result: plan });
+  });
+
   it("does not begin while its name is being restored", () => {
     const { model, plan } = listWith("active");
     trace(model.perform(decideDraft, { ...NEW, kind: "replace" }, 1));
