@@ -4,12 +4,6 @@
  *
  * @module
  */
-// First, so that bundles keep the core in one piece, which compresses better.
-import {
-  type MemberSeams,
-  startGroup,
-  type StartingHost,
-} from "./startup/start_group.ts";
 import * as z from "zod/mini";
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
 import { type CallShape, checkOptions } from "../codec/options.ts";
@@ -53,6 +47,11 @@ import {
 } from "./settings.ts";
 import { Discovery } from "./startup/discovery/discovery.ts";
 import { explainAddress, hostAddress } from "./startup/first_start.ts";
+import {
+  type MemberSeams,
+  startGroup,
+  type StartingHost,
+} from "./startup/start_group.ts";
 import type { Tombstones } from "./startup/tombstones.ts";
 
 /** Default timeout of a request to another host, in milliseconds. */

@@ -3,12 +3,11 @@
  *
  * @module
  */
-// First, so that bundles keep the core in one piece, which compresses better.
-import { RawNode, type RawNodeOptions } from "../../core/raw_node.ts";
 import { deriveHistoryId } from "../../codec/history_id.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type { ExtendedMachine } from "../../contracts/state_machine.ts";
 import { newestConf, type StoredGroup } from "../../contracts/storage.ts";
+import { RawNode, type RawNodeOptions } from "../../core/raw_node.ts";
 import type { GroupId } from "../../core/types.ts";
 import { MachineRunner } from "../../rsm/machine_runner.ts";
 import { hasRunSinceRecovery } from "../../rsm/restore_group.ts";
