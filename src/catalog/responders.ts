@@ -8,11 +8,12 @@ import { internalsOf } from "../contracts/machine_internals.ts";
 import { FOLLOWED } from "./calls/call_steps.ts";
 import { mayNeedRemovedHost } from "./calls/host_removal.ts";
 import { RELEASE } from "./moves.ts";
-import { BUILDING, LOADED } from "./reconcile/drafts.ts";
 import type { LocalGroups } from "./reconcile/local_groups.ts";
 import { OVERVIEW, toOverview } from "./reconcile/removed_host.ts";
+import { BUILDING } from "./reconcile/stages.ts";
 import { START_FAILED } from "./reconcile/start_failures.ts";
 import { CATCH_UP_MS, LIST, toPage } from "./reconcile/witness_list.ts";
+import { LOADED } from "./restore/draft_builder.ts";
 
 /** Responds until this host stops following the catalog. */
 export function addResponders(groups: LocalGroups): void {
@@ -25,7 +26,7 @@ export function addResponders(groups: LocalGroups): void {
     },
     [FOLLOWED]: (name) => groups.followedFor(String(name)),
     [START_FAILED]: (group) => groups.hasFailedToStart(Number(group)),
-    [BUILDING]: (group) => groups.drafts.building.has(Number(group)),
+    [BUILDING]: (group) => groups.building.has(Number(group)),
     [LOADED]: (group) => groups.hasLoaded(Number(group)),
     [LIST]: async (request) => {
       const isCurrent = await groups.catchUp({ timeoutMs: CATCH_UP_MS })

@@ -37,7 +37,6 @@ import { ANY_QUERY, Entries } from "../list/view.ts";
 import type { Catalog, CatalogOptions, StartedGroup } from "../types.ts";
 import { Backlog } from "./backlog.ts";
 import { campaignsFirst } from "./bootstrap.ts";
-import { Drafts } from "./drafts.ts";
 import { isRemoved } from "./group_members.ts";
 import { type GroupStep, GroupSteps } from "./group_steps.ts";
 import { CHECK_MS, MemberSync } from "./member_sync.ts";
@@ -102,7 +101,8 @@ interface ListedGroup {
 /** The groups of the catalog on this host. */
 export class LocalGroups {
   readonly entries: Entries;
-  readonly drafts: Drafts;
+  /** The drafts that calls on this host are building. */
+  readonly building = new Set<GroupId>();
   readonly problems: StepProblems;
   readonly #backlog: Backlog;
   #nextPending = withResolvers<readonly CatalogEntry[]>();
@@ -147,7 +147,6 @@ export class LocalGroups {
     });
     const failures = new StartFailures(host, catalog);
     host.problems.add(() => [...this.problems.list(), ...failures.problems()]);
-    this.drafts = new Drafts(host);
     this.#backlog = new Backlog(host.groups());
     this.#stages = new Stages(this, failures);
     host.directory.attach({
@@ -215,11 +214,11 @@ export class LocalGroups {
 
   /** Keeps a draft's data, even if it is canceled, until `build` has settled. */
   async whileBuilding<T>(group: GroupId, build: () => Promise<T>): Promise<T> {
-    this.drafts.building.add(group);
+    this.building.add(group);
     try {
       return await build();
     } finally {
-      this.drafts.building.delete(group);
+      this.building.delete(group);
       this.#waking.abort();
     }
   }
@@ -519,7 +518,7 @@ export class LocalGroups {
       isEnding: !entry && known.has(group),
       hasData,
       hasStep,
-      isBuilding: this.drafts.building.has(group),
+      isBuilding: this.building.has(group),
       phase: running?.phase,
       isLoading: this.#isLoading(entry),
       awaitsFence: !!moveOf(entry) && !running?.member.status().fenced,

@@ -9,6 +9,7 @@ import { accessOf } from "../../host/access.ts";
 import type { LocalGroup } from "../../host/local_group.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
 import type { LocalHost } from "../../host/local_host.ts";
+import { noop } from "../../util/tasks.ts";
 import { sleep } from "../../util/timers.ts";
 import {
   type CatalogEntry,
@@ -18,17 +19,20 @@ import {
   partnerOf,
 } from "../list/entries.ts";
 import type { Entries } from "../list/view.ts";
-import type { Drafts } from "./drafts.ts";
 import { type EntryState, type EntryStep, nextStep } from "./next_step.ts";
 import type { StartFailures } from "./start_failures.ts";
 
+/** Asks a host whether the call that builds a draft is still running there. */
+export const BUILDING = "balsa.catalog.building";
+/** The leader cancels a draft whose host has not responded for this long. */
+const ABANDONED_MS = 5_000;
 const RETRY_MS = 1_000;
 
 /** This host's list, and its members of the listed groups. */
 interface ListedGroups {
   readonly options: { readonly host: LocalHost; readonly catalog: AnyGroup };
   readonly entries: Entries;
-  readonly drafts: Drafts;
+  readonly building: ReadonlySet<GroupId>;
   readonly ended: AbortSignal;
   findMember(entry: CatalogEntry | undefined): LocalGroup | undefined;
   reconcileMembersOf(group: GroupId): void;
@@ -41,6 +45,8 @@ export class Stages {
   readonly #stored: ReadonlySet<GroupId>;
   /** The changes for which this host is taking a step. */
   readonly #busy = new Set<string>();
+  /** When the builder of each draft stopped responding. */
+  readonly #silentSince = new WeakMap<CatalogEntry, number>();
 
   constructor(groups: ListedGroups, startFailures: StartFailures) {
     this.#groups = groups;
@@ -50,7 +56,7 @@ export class Stages {
 
   /** Takes an entry's next step in the background, unless one is running. */
   async advance(entry: CatalogEntry): Promise<void> {
-    const { ended: signal, entries, options: { catalog, host } } = this.#groups;
+    const { ended: signal, entries, options: { host } } = this.#groups;
     // A move's fence waits for the group's quorum, and must not block a deletion.
     const key = `${entry.stage === "active" ? "move" : "change"} ${entry.name}`;
     if (this.#busy.has(key)) return;
@@ -65,9 +71,7 @@ export class Stages {
       if (isDraft(entry) && state.own?.conf.voters.length !== 1) {
         this.#groups.reconcileMembersOf(groupOf(entry) ?? 0);
       }
-      const step = nextStep(state);
-      const mayPropose = await this.#perform(step, state);
-      if (mayPropose && "command" in step) await catalog.propose(step.command);
+      await this.#perform(nextStep(state), state);
     } catch {
       // The commands are conditional, so any host can repeat them after a failure.
       await sleep(RETRY_MS, { clock: host.clock, signal });
@@ -77,7 +81,7 @@ export class Stages {
   }
 
   #describe(entry: CatalogEntry, failed: readonly MemberId[]): EntryState {
-    const { drafts, entries, options: { catalog } } = this.#groups;
+    const { building, entries, options: { catalog } } = this.#groups;
     const group = numberOf(entry) ?? 0;
     const partner = entries.all.get(partnerOf(entry));
     const absent = accessOf(catalog)?.core.absent ?? [];
@@ -88,7 +92,7 @@ export class Stages {
       own: this.#groups.findMember(entry)?.status(),
       runsPartner: this.#groups.findMember(partner) !== undefined,
       failed,
-      isBuilding: drafts.building.has(group),
+      isBuilding: building.has(group),
       predatesRecovery: entries.predatesRecovery(entry),
       missed: this.#stored.has(group) && entries.isMissedByRecovery(entry)
         ? group
@@ -96,35 +100,49 @@ export class Stages {
     };
   }
 
-  /** Performs a step up to its proposal. Returns false if there is none to make. */
   async #perform(
     step: EntryStep,
     { entry, partner }: EntryState,
-  ): Promise<boolean> {
+  ): Promise<void> {
     switch (step.type) {
       case "wait":
-        return false;
+        return;
       case "fenceMove":
         await this.#memberOf(entry).fence("move");
-        return false;
-      case "propose":
-        return true;
+        return;
       case "recordName":
         await this.#memberOf(entry).recordName(entry.name);
-        return true;
+        break;
       case "fence":
         await this.#memberOf(entry).fence();
-        return true;
+        break;
       case "switch": {
         const old = this.#memberOf(partner);
         // The old group keeps serving while its successor has no quorum.
         await this.#memberOf(entry).barrier();
         await old.fence();
-        return true;
+        break;
       }
       case "askBuilder":
-        return await this.#groups.drafts.isAbandoned(entry, step.address);
+        if (!await this.#isAbandoned(entry, step.address)) return;
+        break;
+      default:
+        step.type satisfies "propose";
     }
+    await this.#groups.options.catalog.propose(step.command);
+  }
+
+  /** Returns true if the builder at `address` has given up, or has long been silent. */
+  async #isAbandoned(draft: CatalogEntry, address: string): Promise<boolean> {
+    const { host } = this.#groups.options;
+    const since = this.#silentSince.get(draft) ?? host.clock.now();
+    const isBuilding = await host
+      .request(address, BUILDING, groupOf(draft), { timeoutMs: ABANDONED_MS })
+      .catch(noop);
+    if (isBuilding === true) this.#silentSince.delete(draft);
+    else this.#silentSince.set(draft, since);
+    return isBuilding === false ||
+      isBuilding !== true && host.clock.now() - since >= ABANDONED_MS;
   }
 
   #memberOf(entry: CatalogEntry | undefined): LocalGroup {

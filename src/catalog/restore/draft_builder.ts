@@ -24,7 +24,6 @@ import type { SessionSection } from "../../rsm/session_snapshot.ts";
 import { formatBytes } from "../../util/format_bytes.ts";
 import { noop } from "../../util/tasks.ts";
 import { SILENT_MS } from "../reconcile/bootstrap.ts";
-import { LOADED } from "../reconcile/drafts.ts";
 import { isReplacing, type Restore } from "../decisions/restores.ts";
 import { draftOf } from "../list/entries.ts";
 import { holdsCatalog } from "../list/view.ts";
@@ -36,6 +35,8 @@ import type {
 import { hasVote } from "../reconcile/group_members.ts";
 import type { CreateGroupOptions } from "../types.ts";
 
+/** Asks a host whether its machine has loaded a draft, or has `"failed"` to. */
+export const LOADED = "balsa.catalog.loaded";
 /** The terms that a draft leaves for elections of the group that it follows. */
 const SPARE_TERMS = 10;
 /** The numbers of one term are enough for this many entries. */
