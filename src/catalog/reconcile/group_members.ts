@@ -1,6 +1,6 @@
 /**
  * Decides how a group's membership has to change to match that of the catalog's
- * group. `member_sync.ts` performs the steps.
+ * group. `member_sync.ts` carries out the plan.
  *
  * @module
  */
@@ -31,35 +31,34 @@ export interface MembersState {
   readonly isChanging: boolean;
 }
 
-export type MembersStep =
-  /** A quiesced group would not notice that its leader is gone. */
-  | { readonly type: "wake" }
+export interface MembersPlan {
+  /** True if the group has quiesced, and would not notice that its leader is gone. */
+  readonly needsWake: boolean;
   /**
-   * Makes the first of the changes that the group accepts. If there is none, a
-   * removed host gives up its leadership.
+   * Set if this host has to make the first of these changes that the group accepts.
+   * If there is none, a removed host gives up its leadership.
    */
-  | { readonly type: "change"; readonly changes: readonly MembershipChange[] };
+  readonly changes: readonly MembershipChange[] | undefined;
+}
 
 /**
- * Returns the steps to take now, or `null` if none will be needed. Only the group's
+ * Returns what to do now, or `null` if nothing will be needed. Only the group's
  * leader changes it, but the other members keep checking, because they may become
  * leader before the change completes.
  */
-export function planMembers(state: MembersState): MembersStep[] | null {
+export function planMembers(state: MembersState): MembersPlan | null {
   const { addedMs, catalog, isChanging, own } = state;
   if (own.stopped !== null) return null;
   const wanted = state.overview ?? findWanted(state);
   const changes = wanted ? planChanges(own, wanted, addedMs) : [];
   if (changes === null) return null;
-  const steps: MembersStep[] = [];
-  if (own.quiesced && wanted?.removed.includes(own.leader ?? 0)) {
-    steps.push({ type: "wake" });
-  }
+  const isLeaderGone = wanted?.removed.includes(own.leader ?? 0) ?? false;
   const isDue = wanted ? changes.length > 0 : isRemoved(catalog);
-  if (isDue && own.role === "leader" && !isChanging) {
-    steps.push({ type: "change", changes });
-  }
-  return steps;
+  const mayChange = own.role === "leader" && !isChanging;
+  return {
+    needsWake: own.quiesced && isLeaderGone,
+    changes: isDue && mayChange ? changes : undefined,
+  };
 }
 
 /** Returns the catalog's membership, unless this host's version may be stale. */

@@ -1,6 +1,6 @@
 /**
  * Keeps each group's membership in sync with that of the catalog's group: checks
- * the groups when it is due, and performs the steps that `group_members.ts` plans.
+ * the groups when it is due, and does what `group_members.ts` plans.
  *
  * @module
  */
@@ -107,7 +107,7 @@ export class MemberSync {
    */
   reconcile(group: NamedMember): boolean {
     const { address, catalog, clock, overview } = this.#options;
-    const steps = planMembers({
+    const plan = planMembers({
       address,
       own: group.member.status(),
       catalog: catalog(),
@@ -115,20 +115,12 @@ export class MemberSync {
       addedMs: clock.now() - (this.#addedAt.get(group) ?? -Infinity),
       isChanging: this.#changing.has(group),
     });
-    for (const step of steps ?? []) {
-      switch (step.type) {
-        case "wake":
-          group.member.barrier().catch(noop);
-          break;
-        case "change":
-          if (this.#changing.size >= MAX_PARALLEL) this.#waiting.add(group);
-          else void this.#change(group, step.changes);
-          break;
-        default:
-          step satisfies never;
-      }
-    }
-    return steps === null;
+    if (plan === null) return true;
+    if (plan.needsWake) group.member.barrier().catch(noop);
+    if (plan.changes === undefined) return false;
+    if (this.#changing.size >= MAX_PARALLEL) this.#waiting.add(group);
+    else void this.#change(group, plan.changes);
+    return false;
   }
 
   /** Tries the changes in order, and stops at the first that the group accepts. */

@@ -40,17 +40,16 @@ it("a new voter is added as staging, and delays a removal while it catches up", 
     add: [{ id: 4, address: "host-4:1", role: "staging" }],
   } as const;
   const remove = { remove: [3], demote: [] };
-  assertEquals(planMembers(replacing()), [{
-    type: "change",
-    changes: [add, remove],
-  }]);
-  assertEquals(planMembers(replacing(memberOf(4, { role: "staging" }))), []);
+  const changesWith = (...added: MemberStatus[]) =>
+    planMembers(replacing(...added))?.changes;
+  assertEquals(changesWith(), [add, remove]);
+  assertEquals(planMembers(replacing(memberOf(4, { role: "staging" }))), {
+    needsWake: false,
+    changes: undefined,
+  });
   const silent = memberOf(4, { role: "staging", lastContactMs: 60_000 });
   for (const added of [memberOf(4), silent]) {
-    assertEquals(planMembers(replacing(added)), [{
-      type: "change",
-      changes: [remove],
-    }]);
+    assertEquals(changesWith(added), [remove]);
   }
 });
 
@@ -94,16 +93,13 @@ it("no state makes a group give up voters that it still needs", () => {
   const types = checkStates(generate, (state) => {
     const { catalog, own } = state;
     const { removed } = catalog.conf;
-    const steps = planMembers(state) ?? [];
-    for (const step of steps) {
-      if (step.type === "wake") {
-        assert(own.quiesced && removed.includes(own.leader ?? 0));
-        continue;
-      }
+    const { changes, needsWake } = planMembers(state) ?? {};
+    if (needsWake) assert(own.quiesced && removed.includes(own.leader ?? 0));
+    if (changes !== undefined) {
       assert(own.role === "leader" && !state.isChanging);
       const isCurrent = catalog.ready && state.address === "host-1:1";
       assert(isCurrent || removed.includes(1), "follows a stale membership");
-      for (const { add = [], demote = [], remove = [] } of step.changes) {
+      for (const { add = [], demote = [], remove = [] } of changes) {
         for (const { id, role } of add) {
           assert(role !== "voter", "depends on a voter without data");
           assert(!removed.includes(id ?? 0), "adds a removed member");
@@ -117,7 +113,7 @@ it("no state makes a group give up voters that it still needs", () => {
         assert(voting.length > wanted.length / 2, "shrinks too early");
       }
     }
-    return steps.map(({ type }) => type);
+    return [...changes ? ["change"] : [], ...needsWake ? ["wake"] : []];
   });
   assertEquals(types, ["change", "wake"]);
 });
