@@ -20,7 +20,7 @@ export interface HostCatalog {
   readonly catalog: Catalog<AnyGroup>;
   readonly moves: Moves;
   readonly groups: {
-    readonly entries: Entries;
+    readonly list: Entries;
     readonly problems: StepProblems;
     /**
      * Finds a member even before the catalog is ready, so that the admin app

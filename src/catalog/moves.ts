@@ -114,8 +114,8 @@ export class Moves implements MoveSteps {
     return {
       ...this.#cluster,
       plan,
-      movedTo: this.#groups.entries.movedTo(name),
-      isRecovered: entry && this.#groups.entries.predatesRecovery(entry),
+      movedTo: this.#groups.list.movedTo(name),
+      isRecovered: entry && this.#groups.list.predatesRecovery(entry),
       state: member && {
         group: member.group,
         bytes: stateBytes ?? 0,
@@ -179,8 +179,8 @@ export class Moves implements MoveSteps {
 
   async inspect(name: string, plan: MovePlan): Promise<StepOutput<"inspect">> {
     const wait = await this.#catchUp(name);
-    const { entries } = this.#groups;
-    const arrival = describeArrival(entries, name, plan, this.#cluster);
+    const { list } = this.#groups;
+    const arrival = describeArrival(list, name, plan, this.#cluster);
     const entry = this.#findEntry(name);
     // A recovery may have kept the entry and lost the data. The source would then
     // delete the only copy.
@@ -208,7 +208,7 @@ export class Moves implements MoveSteps {
 
   async fence(name: string, plan: MovePlan): Promise<null> {
     const wait = await this.#catchUp(name);
-    const entry = findMoving(this.#groups.entries, name, plan);
+    const entry = findMoving(this.#groups.list, name, plan);
     if (entry === undefined) throw conflict(wait, "its move has ended");
     const member = await this.#untilStarted(entry, wait);
     await runStep(wait, member.fence("move", this.#steps.remaining(wait)));
@@ -238,7 +238,7 @@ export class Moves implements MoveSteps {
   }
 
   #findEntry(name: string): CatalogEntry | undefined {
-    return this.#groups.entries.all.get(name);
+    return this.#groups.list.all.get(name);
   }
 
   async #catchUp(name: string): Promise<CatalogWait> {

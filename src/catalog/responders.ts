@@ -17,7 +17,7 @@ import { LOADED } from "./restore/draft_builder.ts";
 
 /** Responds until this host stops following the catalog. */
 export function addResponders(groups: LocalGroups): void {
-  const { entries: list, options: { catalog, host, newMachine } } = groups;
+  const { list, options: { catalog, host, newMachine } } = groups;
   const responders: Record<string, (request: unknown) => unknown> = {
     [RELEASE]: (name) => {
       const machine = newMachine(String(name), 0);

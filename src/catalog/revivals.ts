@@ -26,15 +26,16 @@ export async function runRevivals(steps: CallSteps): Promise<void> {
 }
 
 async function revive(steps: CallSteps, entry: CatalogEntry): Promise<void> {
-  const [{ groups }, { name }] = [steps, entry];
+  const { groups } = steps;
+  const { name } = entry;
   const member = groups.findMember(entry);
-  const move = findRevival(groups.entries, entry);
+  const move = findRevival(groups.list, entry);
   if (!move || !member?.status().fenced) return;
   try {
     const options = { backup: await member.backup(), timers: "keep" } as const;
     await restoreNamedGroup(steps, name, options, { kind: "revival", move });
   } catch (error) {
-    const isOngoing = () => groups.entries.all.get(name) === entry;
+    const isOngoing = () => groups.list.all.get(name) === entry;
     if (isOngoing()) {
       groups.problems.reportFailure("unfence", name, error, isOngoing);
     }

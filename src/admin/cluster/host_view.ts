@@ -106,7 +106,7 @@ export class HostView {
     return [
       ...[first, ...own].map((group) => toListed(group)),
       ...catalog?.list().map(({ group, name }) => toListed(group, name)) ?? [],
-      ...this.#ofCatalog?.groups.entries.unclaimed()
+      ...this.#ofCatalog?.groups.list.unclaimed()
         .map(({ group, name }) => ({ ...toListed(group), selector: name })) ??
         [],
     ];
@@ -114,13 +114,13 @@ export class HostView {
 
   /** Describes the creations, restores and deletions that are under way. */
   pending(): string[] {
-    const entries = this.#ofCatalog?.groups.entries.all.values() ?? [];
+    const entries = this.#ofCatalog?.groups.list.all.values() ?? [];
     return [...entries].flatMap((entry) => describePending(entry) ?? []);
   }
 
   /** Describes the groups that a recovery has kept, by their numbers. */
   unclaimed(): Map<number, string> {
-    const entries = this.#ofCatalog?.groups.entries.unclaimed() ?? [];
+    const entries = this.#ofCatalog?.groups.list.unclaimed() ?? [];
     return new Map(entries.map((one) => [one.group, describeUnclaimed(one)]));
   }
 
@@ -228,8 +228,8 @@ export class HostView {
       .find(({ name }) => name === wanted);
     if (found !== undefined) return found.group;
     if (this.#firstMember === undefined) throw this.absence();
-    this.#ofCatalog?.groups.entries.requireReadable();
-    throw noSuchGroup(text, this.#ofCatalog?.groups.entries.movedTo(wanted));
+    this.#ofCatalog?.groups.list.requireReadable();
+    throw noSuchGroup(text, this.#ofCatalog?.groups.list.movedTo(wanted));
   }
 
   /** @throws {HttpError} 404 or 503, if this host has no member of the group. */

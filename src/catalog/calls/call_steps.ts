@@ -118,7 +118,7 @@ export class CallSteps {
     ...facts: Facts
   ): Promise<T> {
     const { clock } = this.#host;
-    const { ended, entries: list } = this.groups;
+    const { ended, list } = this.groups;
     let committed: Commit | undefined;
     let confirmed: number | undefined;
     for (;;) {
@@ -178,7 +178,7 @@ export class CallSteps {
   ): Promise<Commit> {
     const keyed = this.identify(call, options);
     if (keyed === undefined) return await this.#propose(change, wait);
-    const expired = this.groups.entries.expiredReceipts(keyed.now);
+    const expired = this.groups.list.expiredReceipts(keyed.now);
     await this.#propose(once(keyed, change, expired), wait);
     const receipt = this.findReceipt(keyed, wait);
     if (!receipt) throw new Error("Cannot find the receipt of a change");
@@ -200,7 +200,7 @@ export class CallSteps {
     keyed: KeyedCall,
     wait: CatalogWait,
   ): CatalogReceipt | undefined {
-    const receipt = this.groups.entries.receiptOf(keyed);
+    const receipt = this.groups.list.receiptOf(keyed);
     if (receipt === undefined || receipt.call === keyed.call) return receipt;
     const reason = "its idempotency key was already used for another call";
     throw toError(wait, refuse("keyReused", reason));

@@ -48,9 +48,9 @@ export async function createGroup(
     );
   }
   const options = { ...given };
-  const { entries } = steps.groups;
+  const { list } = steps.groups;
   return await takeName(steps, name, wait, async () => {
-    const unclaimed = entries.unclaimed().find(({ owner }) => owner === name);
+    const unclaimed = list.unclaimed().find(({ owner }) => owner === name);
     const change = request(name, unclaimed, options);
     const result = await steps.change(`create ${name}`, change, wait, options);
     const facts = { ...options, ...result, unclaimed };
@@ -86,7 +86,7 @@ export async function takeName(
   claim: () => Promise<number>,
   { isRestore = false } = {},
 ): Promise<LocalGroup> {
-  const { entries: list } = steps.groups;
+  const { list } = steps.groups;
   const before = { ...wait, outcome: "notAppended" } as const;
   const outcome = "unknown";
   const after = { ...wait, outcome } as const;
@@ -122,7 +122,7 @@ export function findServing(
   name: string,
 ): LocalGroup | undefined {
   if (groups.followed === null) return undefined;
-  const entry = groups.entries.all.get(name);
+  const entry = groups.list.all.get(name);
   if (entry?.stage !== "active") return undefined;
   const member = groups.activeMemberAt(entry.group);
   // A recovery may have lost the fence, while the destination serves the group.

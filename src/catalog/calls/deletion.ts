@@ -25,7 +25,7 @@ export async function deleteGroup(
   name: string,
   options: DeleteGroupOptions,
 ): Promise<boolean> {
-  const { entries: list } = steps.groups;
+  const { list } = steps.groups;
   const limits = steps.begin("delete", name, options, OPTIONS);
   const wait = { ...limits, outcome: "unknown" } as const;
   if (name.startsWith(NUMBER_PREFIX)) {

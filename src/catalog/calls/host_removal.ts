@@ -14,7 +14,7 @@ export function findRemovalObstacle(groups: LocalGroups): string | null {
   // removals would be confirmed one by one.
   const name = isRemoved(groups.options.catalog.status())
     ? groups.findDependent()
-    : [...groups.entries.all.values()]
+    : [...groups.list.all.values()]
       .filter((entry) => mayNeedRemovedHost(groups, entry))[0]?.name;
   if (name === undefined) return null;
   const shown = typeof name === "string" ? publicName(name) : name;

@@ -100,7 +100,7 @@ interface ListedGroup {
 
 /** The groups of the catalog on this host. */
 export class LocalGroups {
-  readonly entries: Entries;
+  readonly list: Entries;
   /** The drafts that calls on this host are building. */
   readonly building = new Set<GroupId>();
   readonly problems: StepProblems;
@@ -129,7 +129,7 @@ export class LocalGroups {
   /** Known peers, which this host asks for an overview after its removal. */
   readonly #peers = new Set<string>();
   #overview: Overview | undefined;
-  /** Set on a witness, whose own `entries` are always empty. */
+  /** Set on a witness, whose own `list` is always empty. */
   #witnessList: { readonly isCurrent: boolean } | undefined;
   readonly #starting = new Set<GroupId>();
   /** When this host last failed to start each group. */
@@ -152,14 +152,14 @@ export class LocalGroups {
     host.directory.attach({
       findGroup: (name) => this.#backlog.findGroup(name),
       describePending: (name) => {
-        const entry = this.entries.all.get(name);
+        const entry = this.list.all.get(name);
         return entry && describePending(entry);
       },
       isReserved: (group) => group > ISSUED_ABOVE && !this.#starting.has(group),
       listHosts: (group) =>
         group > ISSUED_ABOVE ? catalog.status().members : [],
     });
-    this.entries = new Entries(options.machine, {
+    this.list = new Entries(options.machine, {
       changed: (name, entry) => this.#backlog.update(name, entry),
       failed: (error) => this.#fail(error),
     });
@@ -188,8 +188,8 @@ export class LocalGroups {
     if (this.#followed === undefined) return null;
     const { revision, version } = this.#followed;
     // Writes to the application's own keys need no steps.
-    const isUnchanged = !this.ended.aborted && this.entries.version === version;
-    return isUnchanged ? this.entries.revision : revision;
+    const isUnchanged = !this.ended.aborted && this.list.version === version;
+    return isUnchanged ? this.list.revision : revision;
   }
 
   /** Returns this host's member of an entry's group, in whatever stage. */
@@ -244,7 +244,7 @@ export class LocalGroups {
    * group with this name.
    */
   followedFor(name: string): number | null {
-    const isForced = this.entries.all.get(name)?.stage === "abandoned";
+    const isForced = this.list.all.get(name)?.stage === "abandoned";
     const isBusy = [...this.#steps.all.values()].some((step) =>
       (step.name ?? name) === name &&
       // Without a fence, the group may accept writes until it has stopped.
@@ -278,7 +278,7 @@ export class LocalGroups {
   /** Waits until the list contains all acknowledged changes. */
   async catchUp(options: WaitOptions): Promise<void> {
     await this.options.catalog.read(ANY_QUERY, options);
-    this.entries.requireReadable();
+    this.list.requireReadable();
     if (!this.#isCurrent) this.#waking.abort();
     this.#isCurrent = true;
   }
@@ -300,7 +300,7 @@ export class LocalGroups {
     while (!ended.aborted) {
       const isDue = this.#waking.signal.aborted || clock.now() >= nextAt;
       const waking = this.#waking = new AbortController();
-      const { revision, version } = this.entries;
+      const { revision, version } = this.list;
       if (ended.aborted) break;
       const isCurrent = this.#isCurrent;
       if (isDue || version !== checked) {
@@ -341,8 +341,8 @@ export class LocalGroups {
    * keys do not wake this wait.
    */
   async #listChanged(signal: AbortSignal): Promise<void> {
-    const { version } = this.entries;
-    while (!signal.aborted && this.entries.version === version) {
+    const { version } = this.list;
+    while (!signal.aborted && this.list.version === version) {
       await this.options.machine.changed(signal, [ANY_RESERVED_KEY]);
     }
   }
@@ -476,7 +476,7 @@ export class LocalGroups {
         one.stage !== "active" || one.move
       );
       for (const entry of pending) {
-        const isOngoing = () => this.entries.all.get(entry.name) === entry;
+        const isOngoing = () => this.list.all.get(entry.name) === entry;
         this.problems.reportIfStuck(entry, isOngoing);
         void this.#stages.advance(entry);
       }
@@ -514,7 +514,7 @@ export class LocalGroups {
       isWitness: this.#witnessList !== undefined,
       isCurrent: this.#witnessList?.isCurrent ?? this.#isCurrent,
       entry,
-      fate: needsFate ? this.entries.fateOf(group) : undefined,
+      fate: needsFate ? this.list.fateOf(group) : undefined,
       isEnding: !entry && known.has(group),
       hasData,
       hasStep,
@@ -592,7 +592,7 @@ export class LocalGroups {
   }
 
   #logDeletion(group: GroupId): void {
-    const fate = this.entries.fateOf(group);
+    const fate = this.list.fateOf(group);
     if (fate === undefined) return;
     const log = logOf(this.options.host);
     const name = this.options.host.directory.nameOf(group);

@@ -31,7 +31,7 @@ const RETRY_MS = 1_000;
 /** This host's list, and its members of the listed groups. */
 interface ListedGroups {
   readonly options: { readonly host: LocalHost; readonly catalog: AnyGroup };
-  readonly entries: Entries;
+  readonly list: Entries;
   readonly building: ReadonlySet<GroupId>;
   readonly ended: AbortSignal;
   findMember(entry: CatalogEntry | undefined): LocalGroup | undefined;
@@ -56,7 +56,7 @@ export class Stages {
 
   /** Takes an entry's next step in the background, unless one is running. */
   async advance(entry: CatalogEntry): Promise<void> {
-    const { ended: signal, entries, options: { host } } = this.#groups;
+    const { ended: signal, list, options: { host } } = this.#groups;
     // A move's fence waits for the group's quorum, and must not block a deletion.
     const key = `${entry.stage === "active" ? "move" : "change"} ${entry.name}`;
     if (this.#busy.has(key)) return;
@@ -65,7 +65,7 @@ export class Stages {
       const failed = await this.#startFailures.find(entry);
       // The entry may have changed meanwhile. A draft that has been promoted would
       // be its own partner, and be fenced as the old group.
-      if (entries.all.get(entry.name) !== entry) return;
+      if (list.all.get(entry.name) !== entry) return;
       const state = this.#describe(entry, failed);
       // Leadership of a draft may have passed from its builder to this host.
       if (isDraft(entry) && state.own?.conf.voters.length !== 1) {
@@ -81,9 +81,9 @@ export class Stages {
   }
 
   #describe(entry: CatalogEntry, failed: readonly MemberId[]): EntryState {
-    const { building, entries, options: { catalog } } = this.#groups;
+    const { building, list, options: { catalog } } = this.#groups;
     const group = numberOf(entry) ?? 0;
-    const partner = entries.all.get(partnerOf(entry));
+    const partner = list.all.get(partnerOf(entry));
     const absent = accessOf(catalog)?.core.absent ?? [];
     return {
       entry,
@@ -93,8 +93,8 @@ export class Stages {
       runsPartner: this.#groups.findMember(partner) !== undefined,
       failed,
       isBuilding: building.has(group),
-      predatesRecovery: entries.predatesRecovery(entry),
-      missed: this.#stored.has(group) && entries.isMissedByRecovery(entry)
+      predatesRecovery: list.predatesRecovery(entry),
+      missed: this.#stored.has(group) && list.isMissedByRecovery(entry)
         ? group
         : undefined,
     };

@@ -317,7 +317,7 @@ export class DraftBuilder {
     const old = this.#statusOf(name);
     const known = Math.max(
       term,
-      this.#groups.entries.restoredTerm(name),
+      this.#groups.list.restoredTerm(name),
       old?.term ?? 0,
     );
     const lostEntries = Math.max(0, (old?.lastIndex ?? 0) - index);
@@ -349,7 +349,7 @@ export class DraftBuilder {
 
   #statusOf(name: string): GroupStatus | undefined {
     const groups = this.#groups;
-    return groups.findMember(groups.entries.all.get(name))?.status();
+    return groups.findMember(groups.list.all.get(name))?.status();
   }
 }
 

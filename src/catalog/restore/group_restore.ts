@@ -91,7 +91,7 @@ async function claim(
   const keyed = steps.identify(`restore ${names}`, options);
   for (;;) {
     const now = groups.options.host.clock.wallNow();
-    const command = nextRevision(groups.entries.expiredReceipts(now));
+    const command = nextRevision(groups.list.expiredReceipts(now));
     const { revision } = await steps.transact(command, wait);
     const receipt = keyed && steps.findReceipt(keyed, wait);
     if (receipt !== undefined) return receipt.revision;
@@ -115,8 +115,8 @@ async function tryDraft(
 ): Promise<number | undefined> {
   const { keyed, restore, wait } = attempt;
   const { group, name } = restore;
-  const { entries, options: { catalog } } = steps.groups;
-  if (isReplacing(restore) && !isBusy(entries, name)) {
+  const { list, options: { catalog } } = steps.groups;
+  if (isReplacing(restore) && !isBusy(list, name)) {
     await confirmOld(steps, attempt);
   }
   const revision = await steps.run(wait, decideDraft, restore, catalog.id);
@@ -175,7 +175,7 @@ async function confirmOld(
   { restore, wait: whole }: Attempt,
 ): Promise<void> {
   const { groups } = steps;
-  const findOld = () => groups.entries.all.get(restore.name);
+  const findOld = () => groups.list.all.get(restore.name);
   const old = findOld();
   if (old?.stage !== "active") return;
   const moving = refuseIfMoving(old);

@@ -155,7 +155,7 @@ const STAGE: readonly Patch[] = [
       const { archival } = await import("./list/changes.ts");
       const { accessOf } = await import("../host/access.ts");
       accessOf(this.member).host.requireUpgraded(this.member.status().members);
-      await this.member.propose(archival(this.#steps.groups.entries.all.get(name)));
+      await this.member.propose(archival(this.#steps.groups.list.all.get(name)));
     }`,
   ),
 ];

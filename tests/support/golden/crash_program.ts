@@ -141,7 +141,7 @@ export async function readSettled(
 }
 
 export function listEntries(host: RaftHost): CatalogEntry[] {
-  return [...present(findCatalog(host)).groups.entries.all.values()];
+  return [...present(findCatalog(host)).groups.list.all.values()];
 }
 
 async function* stream(bytes: Uint8Array, beforeEnd?: Promise<void>) {

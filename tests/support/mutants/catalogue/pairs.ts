@@ -22,7 +22,7 @@ const BUGS: readonly Bug[] = [
     }, {
       find: `    this.#members = new MemberSync({`,
       replace:
-        `    this.entries.isRecovered = () => options.host.records.isRecovered && !this.#isCurrent;
+        `    this.list.isRecovered = () => options.host.records.isRecovered && !this.#isCurrent;
     this.#members = new MemberSync({`,
     }],
   },
