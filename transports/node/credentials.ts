@@ -5,12 +5,7 @@
  */
 import { createPrivateKey, type X509Certificate } from "node:crypto";
 import { Duplex } from "node:stream";
-import {
-  connect,
-  createServer,
-  type TlsOptions,
-  type TLSSocket,
-} from "node:tls";
+import { connect, createServer, type TLSSocket } from "node:tls";
 import { messageOf } from "../../src/contracts/errors.ts";
 import {
   describePeriod,
@@ -192,6 +187,13 @@ function withoutExpired(
   return all.some(isCurrent) ? all.filter(isCurrent) : all;
 }
 
+/** Options of `node:tls` for clients and servers. */
+export interface TlsSettings extends TlsCredentials {
+  readonly minVersion: "TLSv1.3";
+  readonly requestCert: true;
+  readonly rejectUnauthorized: false;
+}
+
 /**
  * Returns the options for a TLS server, and for the handshake in memory.
  *
@@ -199,7 +201,7 @@ function withoutExpired(
  * does not always report why it refuses a certificate. The caller must check
  * every peer with `PeerTrust.admit`.
  */
-export function tlsSettings({ ca, cert, key }: TlsCredentials): TlsOptions {
+export function tlsSettings({ ca, cert, key }: TlsCredentials): TlsSettings {
   return {
     cert,
     key,
