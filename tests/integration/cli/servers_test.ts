@@ -92,6 +92,20 @@ describe("CLI requests", () => {
     assertEquals(tokens, []);
   });
 
+  it("skip a member whose connection breaks during the probe", async () => {
+    await withServer(
+      (request, response) => {
+        response.writeHead(200, { "content-length": 100 });
+        response.write("{", () => request.socket.end());
+      },
+      (broken) =>
+        withServer((_, response) => response.end("served"), async (healthy) => {
+          const servers = new Servers({ endpoints: `${broken},${healthy}` });
+          assertEquals(await (await servers.call("/")).text(), "served");
+        }),
+    );
+  });
+
   for (const method of ["POST", "DELETE"]) {
     it(`send a ${method} only once if its connection breaks`, async () => {
       let changes = 0;
