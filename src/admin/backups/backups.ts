@@ -108,8 +108,9 @@ export class Backups {
         try {
           const { done, value } = await bytes.next();
           if (done !== true) {
-            controller.enqueue(new Uint8Array(value));
-            return watch();
+            // First, because `Deno.serve` may cancel the stream during `enqueue`.
+            watch();
+            return controller.enqueue(new Uint8Array(value));
           }
           controller.close();
           end();

@@ -84,6 +84,32 @@ describe("Backups", () => {
     assertEquals([group.releaseCount, backups.count], [1, 0]);
   });
 
+  it("leaves no timer if the server cancels the stream while it takes a chunk", async () => {
+    const { prototype } = ReadableStreamDefaultController;
+    const { enqueue } = prototype;
+    const { clearTimeout, setTimeout } = globalThis;
+    const reader = (await begin(new Group())).body.getReader();
+    let hasTimer = true;
+    prototype.enqueue = function (chunk) {
+      enqueue.call(this, chunk);
+      void reader.cancel();
+    };
+    Object.assign(globalThis, {
+      setTimeout: () => void (hasTimer = true),
+      clearTimeout(timer: never) {
+        hasTimer = false;
+        clearTimeout(timer);
+      },
+    });
+    try {
+      await reader.read();
+    } finally {
+      prototype.enqueue = enqueue;
+      Object.assign(globalThis, { clearTimeout, setTimeout });
+    }
+    assertEquals(hasTimer, false);
+  });
+
   it("releases the captured state if the client stops reading", async () => {
     for (const taken of [0, 3]) {
       const group = new Group();
