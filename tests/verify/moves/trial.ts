@@ -188,7 +188,7 @@ export class Trial {
   }
 
   /** Runs a command once. It prefers the hosts at the position `first`. */
-  #runOnce(kind: Kind, { first = 0, force = false } = {}): Promise<Ended> {
+  #runOnce(kind: Kind, { first = 0, lost = "" } = {}): Promise<Ended> {
     const name = this.#name;
     if (kind === "replace") {
       return this.#balsa([
@@ -201,7 +201,7 @@ export class Trial {
       ...["--to", this.#urlsOf(rotate(this.#receivers, first))],
       ...["--to-token-file", this.#receiver.tokenFile],
       ...kind === "cancel" ? ["--cancel"] : [],
-      ...force ? ["--force"] : [],
+      ...lost ? ["--lost", lost] : [],
     ], rotate(this.#sources, first));
   }
 
@@ -306,9 +306,10 @@ export class Trial {
     for (const host of this.#receivers) await host.kill();
     const { code, err } = await this.#runOnce("cancel");
     deepStrictEqual(code, 1);
-    match(err, /502 from the destination.*The move is unfinished/s);
+    match(err, /the destination.* status 502.*The move is unfinished/s);
     doesNotMatch(err, /JSON|<html/);
-    await this.#succeed(this.#runOnce("cancel", { force: true }));
+    const lost = present(/--lost=([\w-]+)/.exec(err)?.[1]);
+    await this.#succeed(this.#runOnce("cancel", { lost }));
     for (const host of this.#receivers) host.start();
   }
 
