@@ -33,7 +33,7 @@ const FIRST_PAUSE_MS = 10_000;
 /** The part of a member that this module needs. */
 export type BalancedGroup = Pick<
   Transfers,
-  "eligible" | "leaderAddress" | "request" | "successors"
+  "eligible" | "leaderAddress" | "missesLeader" | "request" | "successors"
 >;
 
 export interface LeaderBalanceOptions {
@@ -165,6 +165,8 @@ export class LeaderBalance implements HostObserver {
       own.length - fairShare(groups, to),
     );
     if (surplus <= 0) return;
+    // The host's link to this one may be its only good one.
+    if (groups.some((group) => group.missesLeader(to))) return;
     // A failed transfer blocks a group's writes, so after one, try just one
     // group at a time.
     const most = host.pauseMs > 0

@@ -96,6 +96,14 @@ export class Transfers {
     return leader === null ? null : peers.addressOf(leader) ?? null;
   }
 
+  /** Returns true if the member at `address` campaigns although the group has a leader. */
+  missesLeader(address: string): boolean {
+    const { clock, core, electionMs, peers } = this.#context;
+    const id = peers.idAt(address);
+    return id !== undefined && core.leader !== null && core.leader !== id &&
+      peers.lastEntries(clock.now(), electionMs).has(id);
+  }
+
   /**
    * Returns the voters that could lead instead of this member, and whether they
    * could do so immediately. The list is empty if this member does not lead.

@@ -111,6 +111,8 @@ describe("LeaderBalance", () => {
    * transferred.
    */
   class Rig {
+    /** Whether host `b:1` cannot hear the leader of the first group. */
+    isCampaigning = false;
     readonly #clock = new ManualClock();
     readonly #balance: LeaderBalance;
     readonly #groups: { leaderAddress: string }[];
@@ -120,6 +122,7 @@ describe("LeaderBalance", () => {
       const groups = Array.from({ length: count }, (_, group) => ({
         eligible: [address, "b:1"],
         leaderAddress: address,
+        missesLeader: () => group === 0 && this.isCampaigning,
         async request() {
           await request(group);
           this.leaderAddress = "b:1";
@@ -176,6 +179,20 @@ describe("LeaderBalance", () => {
     await rig.advance(60_000);
     // Each host leads 10 of the other 20 groups.
     assertEquals(requests, 22);
+  });
+
+  it("waits while the host cannot hear the leader of any one group", async () => {
+    let requests = 0;
+    const rig = new Rig(32, () => {
+      requests++;
+      return Promise.resolve();
+    });
+    rig.isCampaigning = true;
+    await rig.advance(120_000);
+    assertEquals(requests, 0);
+    rig.isCampaigning = false;
+    await rig.advance(60_000);
+    assertEquals(requests, 16);
   });
 
   it("waits longer for each flap of a link, but at most five minutes", async () => {

@@ -47,6 +47,14 @@ describe("A healthy majority makes progress", () => {
       quiesceTicks: 40,
     }));
 
+  it("although the faulty host's link to a leader of idle groups looks healthy", async () => {
+    const { failure } = await simulateScenario(
+      (options, parts) => new MiddleboxScenario(options, parts),
+      { seed: 139_100_190 },
+    );
+    assertEquals(failure?.message, undefined);
+  });
+
   it("if a proxy in front of the leader refuses large commands", () =>
     assertPasses({
       fault: { kind: "sizeLimit", maxBytes: 100_000, verdict: "reset" },
