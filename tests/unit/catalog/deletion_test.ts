@@ -202,3 +202,19 @@ describe("a fenced group", () => {
       }
     }));
 });
+
+describe("a replacement", () => {
+  it("is refused while the old group cannot commit its fence", () =>
+    withHosts(1, async (hosts) => {
+      const { catalog, old } = await cutOffGroup(hosts);
+      const backup = await old.backup();
+      const error = await assertRejects(
+        () => catalog.create("a", { backup, replace: true, timeoutMs: 30_000 }),
+        RaftError,
+      );
+      assertEquals(error.outcome, "notAppended");
+      hosts.network.heal();
+      await sleep(10_000);
+      assertEquals(catalog.list(), [{ name: "a", group: old.group }]);
+    }));
+});

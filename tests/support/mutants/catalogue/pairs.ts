@@ -151,6 +151,7 @@ const BUGS: readonly Bug[] = [
   {
     id: "restore-waits-for-a-failed-group",
     what: "a restore is accepted although the old group cannot be fenced",
+    tests: ["tests/unit/catalog/deletion_test.ts"],
     patches: [{
       find: `if (old?.stage !== "active") return;`,
       replace: `if (old?.stage !== "none") return;`,
