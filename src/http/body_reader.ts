@@ -49,15 +49,27 @@ const MAX_WAITING_CHUNKS = 2_500;
 /** `Bun.serve` has no backpressure, so a body counts in full from its start. */
 const BUFFERS_UNREAD = "Bun" in globalThis;
 
+/** After this long without a chunk, an upload loses its priority. */
+const STALLED_MS = 1_000;
+
+/** An unfinished body. */
+interface Upload {
+  readonly controller: AbortController;
+  /** Its declared length, or else its limit. */
+  readonly maxBytes: number;
+  heldBytes: number;
+  readAt: number;
+}
+
 /** Runs work when the host's budget admits it. */
 export type Admit = <T>(work: () => T) => Promise<Awaited<T>>;
 
 export class BodyReader {
   readonly admit: Admit;
   readonly #clock: TimerClock;
-  readonly #maxTotalBytes: number;
-  /** The bytes of each unfinished body, oldest first. */
-  readonly #sizes = new Map<AbortController, number>();
+  /** Oldest first. */
+  readonly #uploads = new Set<Upload>();
+  #maxTotalBytes: number;
   #totalBytes = 0;
   #nextChunkAt = -Infinity;
 
@@ -65,6 +77,11 @@ export class BodyReader {
     this.#maxTotalBytes = maxTotalBytes;
     this.#clock = clock;
     this.admit = admit;
+  }
+
+  /** Raises the total limit if a body of this size could not get priority. */
+  makeRoomFor(maxBytes: number): void {
+    this.#maxTotalBytes = Math.max(this.#maxTotalBytes, 2 * maxBytes);
   }
 
   /** @throws {RaftError} Like {@linkcode read}, or if the body is not UTF-8. */
@@ -119,13 +136,18 @@ export class BodyReader {
     // The reader is never cancelled, because that would close the connection
     // before the client has received its error.
     const reader = body.getReader();
-    const upload = new AbortController();
-    const wait = { clock: this.#clock, signal: upload.signal };
+    const upload: Upload = {
+      controller: new AbortController(),
+      maxBytes: length || maxBytes,
+      heldBytes: 0,
+      readAt: this.#clock.now(),
+    };
+    const wait = { clock: this.#clock, signal: upload.controller.signal };
     let deadline = this.#clock.now() + SILENCE_MS;
     let credit = FREE_CHUNKS;
     const next = async () => {
       if (credit >= 1) credit--;
-      else await this.#throttle(upload.signal);
+      else await this.#throttle(wait.signal);
       return await this.admit(() => reader.read());
     };
     let size = 0;
@@ -150,7 +172,7 @@ export class BodyReader {
       }
     } finally {
       this.#release(upload);
-      upload.abort();
+      upload.controller.abort();
     }
   }
 
@@ -172,16 +194,28 @@ export class BodyReader {
   /**
    * Counts a body's bytes. Over the limit, it aborts the oldest uploads,
    * because refusing new ones would let stalled uploads lock everyone out.
+   *
+   * Under a steady load of large bodies, each would then be aborted just before
+   * its end. So the oldest uploads that make progress have priority, as far as
+   * they fit in half of the limit.
    */
-  #hold(upload: AbortController, size: number): void {
-    const held = this.#sizes.get(upload) ?? 0;
-    if (size <= held) return;
-    this.#sizes.set(upload, size);
-    this.#totalBytes += size - held;
-    for (const oldest of this.#sizes.keys()) {
+  #hold(upload: Upload, size: number): void {
+    upload.controller.signal.throwIfAborted();
+    const now = upload.readAt = this.#clock.now();
+    if (size <= upload.heldBytes) return;
+    this.#uploads.add(upload);
+    this.#totalBytes += size - upload.heldBytes;
+    upload.heldBytes = size;
+    let priorityBytes = this.#maxTotalBytes / 2;
+    for (const oldest of this.#uploads) {
       if (this.#totalBytes <= this.#maxTotalBytes) return;
+      const isActive = now - oldest.readAt < STALLED_MS;
+      if (isActive && oldest.maxBytes <= priorityBytes) {
+        priorityBytes -= oldest.maxBytes;
+        continue;
+      }
       this.#release(oldest);
-      oldest.abort(
+      oldest.controller.abort(
         refusal(
           "overloaded",
           "too many request bodies are being uploaded at once",
@@ -190,9 +224,8 @@ export class BodyReader {
     }
   }
 
-  #release(upload: AbortController): void {
-    this.#totalBytes -= this.#sizes.get(upload) ?? 0;
-    this.#sizes.delete(upload);
+  #release(upload: Upload): void {
+    if (this.#uploads.delete(upload)) this.#totalBytes -= upload.heldBytes;
   }
 }
 
