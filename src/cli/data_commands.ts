@@ -12,6 +12,7 @@ import {
   type TableReader,
   tablesSchema,
 } from "../admin/routes/tables/schemas.ts";
+import { findChangedNumber } from "../codec/json_numbers.ts";
 import { messageOf } from "../contracts/errors.ts";
 import { formatBytes } from "../util/format_bytes.ts";
 import { escapeControls } from "../util/log.ts";
@@ -72,7 +73,7 @@ export function repairRow(call: Invocation): Promise<CliExitCode> {
   const [table, key = "", value] = call.args;
   return sendRepair(call, {
     table,
-    key: parseKeyText(key),
+    key: parseKey(key),
     etag: call.required("expect"),
     value: parseJson(value),
   });
@@ -262,7 +263,17 @@ function formatJson(json: unknown, indent: number): string[] {
   return JSON.stringify(json, null, indent).split("\n");
 }
 
+function parseKey(text: string): unknown {
+  try {
+    return parseKeyText(text);
+  } catch (error) {
+    throw usage(messageOf(error));
+  }
+}
+
 function parseJson(text: string | undefined): unknown {
+  const change = findChangedNumber(text ?? "");
+  if (change !== undefined) throw usage(`Cannot use JSON: ${change}`);
   try {
     return text === undefined ? undefined : JSON.parse(text);
   } catch (error) {

@@ -8,6 +8,7 @@
  *
  * @module
  */
+import { findChangedNumber } from "../codec/json_numbers.ts";
 import { MAX_INPUT_VALUES } from "../codec/value_size.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import { UNCONVERTIBLE } from "../contracts/state_machine.ts";
@@ -269,13 +270,16 @@ export function limitChunks(request: NodeRequest): void {
 /**
  * Parses untrusted JSON. An empty text counts as `{}`.
  *
- * @throws {RaftError} `tooLarge`, or `invalidCommand` if it is malformed.
+ * @throws {RaftError} `tooLarge`, or `invalidCommand` if it is malformed or has
+ * a number that would change.
  */
 export function parseJson<T>(
   text: string,
   parse = (json: unknown) => json as T,
 ): T {
   checkValueCount(text);
+  const change = findChangedNumber(text);
+  if (change !== undefined) throw refusal("invalidCommand", change);
   let json: unknown;
   try {
     return parse(json = JSON.parse(text || "{}"));

@@ -90,7 +90,8 @@ const MAX_VALUES = 50_000;
 /** Maximum length of one request in a stream. */
 const MAX_STREAM_REQUEST = 16 * 1024;
 /** Python clients send IDs as numbers, which `JSON.parse` would round. */
-const LONG_LEASE_ID = /("(?:ID|lease)"\s*:\s*)(-?\d{16,20})(?=\s*[,}])/g;
+const LONG_ID =
+  /("(?:ID|id|lease|watch_id|watchId)"\s*:\s*)(-?\d{16,20})(?=\s*[,}])/g;
 const JSON_TYPE = { "content-type": "application/json" };
 const PROMETHEUS_TYPE = { "content-type": "text/plain; version=0.0.4" };
 
@@ -235,7 +236,7 @@ function parse(text: string): unknown {
     throw etcdError("tooManyOperations");
   }
   try {
-    return JSON.parse(text.replace(LONG_LEASE_ID, '$1"$2"'));
+    return JSON.parse(text.replace(LONG_ID, '$1"$2"'));
   } catch {
     throw malformed("expected JSON");
   }

@@ -67,6 +67,14 @@ function stringify(json, indent) {
   return escapeText(JSON.stringify(json, null, indent) ?? "");
 }
 
+/** Keeps a large number as typed, so that the member sees if it would change. */
+function parseInput(text) {
+  return JSON.parse(text, (_, value, context) => {
+    const isLarge = typeof value === "number" && Math.abs(value) >= 2 ** 53;
+    return isLarge ? JSON.rawJSON(context.source) : value;
+  });
+}
+
 /** Shows a page of rows, and abandons any that is still loading. */
 async function browse(wanted) {
   loading?.abort();
@@ -322,7 +330,7 @@ function createRepairButton(
   const editor = $("#editor textarea");
   const send = async (signal) => {
     const repair = id ? { action, id } : { action, table, key, etag };
-    if (action === "set") repair.value = JSON.parse(editor.value);
+    if (action === "set") repair.value = parseInput(editor.value);
     // Also reload after a conflict, so that the next edit starts from the new row.
     await post(`${dataPath(group)}/repair`, repair, signal)
       .finally(() => browse(place));
@@ -373,7 +381,7 @@ async function runCall() {
   const { kind, name } = JSON.parse(callField.value);
   const caller = $("#call input").value || undefined;
   const text = $("#call textarea").value.trim();
-  const input = text === "" ? undefined : JSON.parse(text);
+  const input = text === "" ? undefined : parseInput(text);
   const call = { kind, name, input, caller };
   const path = `${dataPath(place.group)}/call`;
   showResult("");

@@ -10,6 +10,7 @@ import type { StatusCode } from "hono/utils/http-status";
 import * as z from "zod";
 import { IDEMPOTENCY_KEY, KEY_HEADER } from "../../codec/idempotency_key.ts";
 import { isRaftError } from "../../contracts/errors.ts";
+import { findChangedNumber } from "../../codec/json_numbers.ts";
 import { type BodyReader, checkValueCount } from "../../http/body_reader.ts";
 import type { Guard, RouteAccess } from "./guard.ts";
 import { describeFailure, HttpError, NOT_CACHED } from "../http_error.ts";
@@ -140,13 +141,20 @@ export function post<const Path extends string>(
     const body = await readText(bodies, req.raw, maxBytes) || "{}";
     // The client may have held back the body until its token was revoked.
     guard.check(req, "operate");
-    await bodies.admit(() => checkValueCount(body));
+    await bodies.admit(() => checkJson(body));
     req.raw = new Request(req.url, { method: "POST", headers, body });
   };
   return {
     ...rest,
     middleware: (c, next) => middleware(c, () => readAsJson(c).then(next)),
   };
+}
+
+function checkJson(body: string): void {
+  checkValueCount(body);
+  const change = findChangedNumber(body);
+  if (change === undefined) return;
+  throw new HttpError(400, "badRequest", `Cannot read the request: ${change}`);
 }
 
 /** Fails with 413 if the body is too large, and with 400 if it is not UTF-8. */

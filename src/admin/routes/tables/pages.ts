@@ -168,10 +168,7 @@ async function findBounds(
   const sample = decodeKey(first?.key ?? "");
   const hasStrings = typeof [sample].flat()[0] === "string";
   return parseOrRefuse(() => {
-    const text = key ?? prefix;
-    const parsed = fromJson(parseKeyText(text));
-    const isUnquoted = hasStrings && typeof parsed === "number";
-    const start = isUnquoted ? text : parsed as string;
+    const start = fromJson(parseKeyText(key ?? prefix, hasStrings));
     if (key !== undefined) return only(encodeKey(start));
     const isPart = Array.isArray(sample) && !Array.isArray(start);
     return toBounds({ prefix: isPart ? [start] : start });
@@ -205,11 +202,10 @@ async function findIndexBounds(
   const strings = toIndexBounds({ id, ...found }, { from: [""] });
   const { rows } = await source.scan({ table, index, ...strings, limit: 1 });
   return parseOrRefuse(() => {
-    const json = parseKeyText(prefix);
-    const isLiteral = typeof json === "number" ||
-      /^(?:true|false|null)$/.test(prefix);
-    const literal = () => rows.length > 0 ? prefix : JSON.parse(prefix);
-    const values = isLiteral ? literal() : fromJson(json);
+    const hasStrings = rows.length > 0;
+    const values = !hasStrings && /^(?:true|false|null)$/.test(prefix)
+      ? JSON.parse(prefix)
+      : fromJson(parseKeyText(prefix, hasStrings));
     return toIndexBounds({ id, ...found }, { prefix: [values].flat() });
   });
 }

@@ -5,6 +5,8 @@
  * @module
  */
 import * as z from "zod";
+import { findChangedNumber } from "../../../codec/json_numbers.ts";
+import { parseOrNull } from "../../../util/parse_json.ts";
 import type { SqlOutput } from "../../../contracts/sql_access.ts";
 
 export interface TableReader {
@@ -65,14 +67,20 @@ export const sqlOutputSchema: z.ZodType<SqlOutput> = z.object({
   changes: z.int().optional(),
 });
 
-/** Parses a key as a person types it: as JSON, or a string without quotes. */
-export function parseKeyText(text: string): unknown {
-  try {
-    const json = JSON.parse(text);
-    return json === null || typeof json === "boolean" ? text : json;
-  } catch {
-    return text;
-  }
+/**
+ * Parses a key as a person types it: as JSON, or a string without quotes.
+ *
+ * @param hasStrings Makes a number count as a string without quotes.
+ * @throws {RangeError} If the key has a number that would change.
+ */
+export function parseKeyText(text: string, hasStrings = false): unknown {
+  const json = parseOrNull(text);
+  const isUnquoted = json === null || typeof json === "boolean" ||
+    hasStrings && typeof json === "number";
+  if (isUnquoted) return text;
+  const change = findChangedNumber(text);
+  if (change === undefined) return json;
+  throw new RangeError(`Cannot use the key: ${change}`);
 }
 
 /** Response of `POST /data/call`. */
