@@ -272,6 +272,9 @@ export type RaftErrorCode =
  */
 export type ProposalOutcome = "notAppended" | "unknown";
 
+/** Limits the message of a refused call, which may quote its input. */
+export const MAX_REFUSAL_LENGTH = 1_000;
+
 /** One reason why a schema has refused an input. */
 export interface InputIssue {
   /** The schema's message, shortened to 200 characters. */

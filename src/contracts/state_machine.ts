@@ -7,7 +7,12 @@
 import type { LogIndex, Term } from "../core/types.ts";
 import { isObject } from "../util/is_object.ts";
 import { isInstance, toLocalRealm } from "../util/realm.ts";
-import { type InputIssue, messageOf } from "./errors.ts";
+import {
+  type InputIssue,
+  MAX_REFUSAL_LENGTH,
+  messageOf,
+  RaftError,
+} from "./errors.ts";
 
 /** A committed command with its position in the log. */
 export interface CommittedCommand<Command> {
@@ -407,6 +412,19 @@ export function describeRefusal(cause: unknown): string {
       Array.isArray(cause.issues)
     ? describeIssues(cause.issues)
     : messageOf(cause);
+}
+
+/** Why a handler without a schema refuses any input. */
+export const TAKES_NO_INPUT =
+  "it has no input schema, so it takes no input. Options are the second argument";
+
+/** Returns the error of a call whose input is refused, wherever that happens. */
+export function invalidInput(name: string, cause: unknown): RaftError {
+  const message = `Cannot call ${name}: ${describeRefusal(cause)}`;
+  return new RaftError("invalidCommand", message.slice(0, MAX_REFUSAL_LENGTH), {
+    cause,
+    issues: listIssues(cause),
+  });
 }
 
 /** Returns the issues of a schema's error, as many as fit in a log entry. */

@@ -10,10 +10,10 @@ import { checkSize } from "../codec/value_size.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { MAX_CALLER_LENGTH } from "../contracts/named_calls.ts";
 import {
-  describeRefusal,
+  invalidInput,
   isSchemaBug,
-  listIssues,
   type Schema,
+  TAKES_NO_INPUT,
   toParser,
 } from "../contracts/state_machine.ts";
 import type { BodyReader } from "../http/body_reader.ts";
@@ -228,7 +228,7 @@ export class CallAuthorizer {
       if (fields.consistency !== "stale") checkStarted(member);
       return await this.#host.budget.run(() => {
         if (json !== undefined && !this.#exposed.get(name)?.schema) {
-          throw invalid(`${name} has no input schema, so it takes no input`);
+          throw invalidInput(name, new TypeError(TAKES_NO_INPUT));
         }
         return { name, input: reviveInput(json), caller, idempotencyKey };
       });
@@ -274,7 +274,7 @@ export class CallAuthorizer {
         if (schema === undefined) return undefined;
         return parsed ??= runWatched(
           `the input schema of ${name}`,
-          () => previewInput(schema, json),
+          () => previewInput(name, schema, json),
         );
       },
     });
@@ -305,12 +305,12 @@ function identifyStream(name: string, json: unknown, group?: string): string {
  * Parses a copy of the input for `authorize`. The leader parses the original,
  * so that no transform is applied twice.
  */
-function previewInput(schema: object, json: unknown): unknown {
+function previewInput(name: string, schema: object, json: unknown): unknown {
   const input = reviveInput(json);
   try {
     return unshare(toParser(schema as Schema<unknown>)(input));
   } catch (error) {
     if (isSchemaBug(schema, error)) throw error;
-    throw invalid(describeRefusal(error), listIssues(error));
+    throw invalidInput(name, error);
   }
 }

@@ -12,12 +12,11 @@ import {
   type ProposalOutcome,
   RaftError,
 } from "../contracts/errors.ts";
-import type { NamedCall } from "../contracts/named_calls.ts";
+import { checkTextOption, type NamedCall } from "../contracts/named_calls.ts";
 import type { LogIndex } from "../core/types.ts";
 import { WAIT_OPTIONS } from "../host/calls/call_options.ts";
 import type { WaitOptions } from "../host/options.ts";
 import type { Clock } from "../util/clock.ts";
-import { describeFound } from "../util/describe_value.ts";
 import { uniqueInteger } from "../util/random.ts";
 
 /** Options of a command that is called through a client. */
@@ -37,22 +36,10 @@ export function toCommand(
   call: NamedCall,
   options: RemoteCommandOptions,
 ): NamedCall {
-  const action = `Cannot call ${call.name}`;
-  checkOptions(action, options, COMMAND_OPTIONS);
-  if (!("idempotencyKey" in options)) return call;
+  checkOptions(`Cannot call ${call.name}`, options, COMMAND_OPTIONS);
+  checkTextOption(call, options, "idempotencyKey", "notAppended");
   const { idempotencyKey } = options;
-  if (typeof idempotencyKey === "string" && idempotencyKey !== "") {
-    return { ...call, idempotencyKey };
-  }
-  // Not a `TypeError`: the key usually comes from an incoming request, whose
-  // sender is at fault.
-  throw new RaftError(
-    "invalidCommand",
-    `${action}: idempotencyKey is ${
-      describeFound(idempotencyKey)
-    }, expected a non-empty string`,
-    { outcome: "notAppended" },
-  );
+  return idempotencyKey === undefined ? call : { ...call, idempotencyKey };
 }
 
 /**

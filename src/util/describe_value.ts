@@ -70,3 +70,11 @@ export function describeFound(value: unknown): string {
     ? "an object"
     : String(value);
 }
+
+/** Like {@linkcode describeFound}, but quotes nothing that could be private. */
+export function describeType(value: unknown): string {
+  const type = typeof value;
+  const hasContent = Number.isFinite(value) ||
+    ["string", "boolean", "bigint", "symbol"].includes(type);
+  return hasContent ? `a ${type}` : describeFound(value);
+}

@@ -19,7 +19,7 @@ import {
   toClause,
   withAction,
 } from "../../contracts/errors.ts";
-import { refuseUndefined } from "../../contracts/named_calls.ts";
+import { checkTextOption } from "../../contracts/named_calls.ts";
 import type { MemberStatus } from "../../contracts/status.ts";
 import { WAIT_OPTIONS } from "../../host/calls/call_options.ts";
 import type { WaitOptions } from "../../host/options.ts";
@@ -190,7 +190,7 @@ export class CallSteps {
     options: CatalogChangeOptions,
   ): KeyedCall | undefined {
     const [method = ""] = call.split(" ");
-    refuseUndefined({ name: method }, options, "idempotencyKey", "notAppended");
+    checkTextOption({ name: method }, options, "idempotencyKey", "notAppended");
     const { idempotencyKey: key } = options;
     if (key === undefined) return undefined;
     return { key, call, now: this.#host.clock.wallNow() };

@@ -12,8 +12,8 @@ import { checkInput, MAX_VALUE_BYTES } from "../../codec/value_size.ts";
 import { isRaftError } from "../../contracts/errors.ts";
 import {
   type CallNames,
+  checkTextOption,
   type NamedCall,
-  refuseUndefined,
   type Reply,
   unwrapReply,
 } from "../../contracts/named_calls.ts";
@@ -101,8 +101,8 @@ export function bindCommands<C>(
   return bindMethods(names?.commands, async (call, given?: CommandOptions) => {
     if (given === undefined) return unwrapReply(await group.command(call));
     checkOptions(`Cannot call ${call.name}`, given, COMMAND_OPTIONS);
-    refuseUndefined(call, given, "caller", "notAppended");
-    refuseUndefined(call, given, "idempotencyKey", "notAppended");
+    checkTextOption(call, given, "caller", "notAppended");
+    checkTextOption(call, given, "idempotencyKey", "notAppended");
     const { caller, idempotencyKey, ...options } = given;
     const own = { ...call, caller, idempotencyKey };
     return unwrapReply(await group.command(own, options));
@@ -123,7 +123,7 @@ export function bindQueries<Q>(
       if (!isObject(given) || !("caller" in given)) {
         return unwrapReply(await group.read(call, given));
       }
-      refuseUndefined(call, given, "caller");
+      checkTextOption(call, given, "caller");
       const { caller, ...options } = given;
       return unwrapReply(await group.read({ ...call, caller }, options));
     },
@@ -162,7 +162,7 @@ export function bindLive<Q>(
   }
   return bindMethods(names?.queries, (call, options: LiveOptions = {}) => {
     checkOptions(`Cannot call ${call.name}`, options, LIVE_OPTIONS);
-    refuseUndefined(call, options, "caller");
+    checkTextOption(call, options, "caller");
     const copy = (input: unknown) => decodeOwnCbor(encodeCbor(input));
     const input = checkInput(call, MAX_VALUE_BYTES, copy);
     const own = { ...call, input, caller: options.caller };

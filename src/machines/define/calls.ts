@@ -14,13 +14,14 @@ import {
 } from "../../contracts/named_calls.ts";
 import {
   describeRefusal,
+  invalidInput,
   isSchemaBug,
-  listIssues,
 } from "../../contracts/state_machine.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import { isObject } from "../../util/is_object.ts";
 import { type Handler, MAX_NAME_LENGTH } from "./releases/release.ts";
 import { STAMP_PREFIX } from "./state/input_stamps.ts";
+import { publicMessageOf } from "./store/usage_errors.ts";
 import { copyValue } from "./store/values.ts";
 import { decodeWrite, encodeWrite, type Write } from "./store/writes.ts";
 
@@ -135,13 +136,10 @@ export function parseInput(
   try {
     return handler.parse(input);
   } catch (cause) {
-    const isBug = isSchemaBug(handler.input, cause);
-    if (isBug) problems?.handlerThrew(name, cause);
-    throw new RaftError(
-      isBug ? "machineFailed" : "invalidCommand",
-      `Cannot call ${name}: ${describeRefusal(cause)}`,
-      { cause, issues: isBug ? undefined : listIssues(cause) },
-    );
+    if (!isSchemaBug(handler.input, cause)) throw invalidInput(name, cause);
+    problems?.handlerThrew(name, cause);
+    const message = `Cannot call ${name}: ${describeRefusal(cause)}`;
+    throw new RaftError("machineFailed", message, { cause });
   }
 }
 
@@ -166,7 +164,9 @@ export function toErrorReply(
     }
   }
   onBug(bug);
-  return { error: { ...describeError(bug), isBug: true } };
+  const error = { ...describeError(bug), isBug: true } as const;
+  const publicMessage = publicMessageOf(bug)?.slice(0, MAX_ERROR_LENGTH);
+  return { error: publicMessage ? { ...error, publicMessage } : error };
 }
 
 function describeError(

@@ -7,9 +7,12 @@ import * as z from "zod/mini";
 import { callback, parseOptions, wholeNumber } from "../../../codec/options.ts";
 import { unshare } from "../../../codec/unshare.ts";
 import { SCHEMA } from "../../../codec/user_schema.ts";
-import { type Schema, toParser } from "../../../contracts/state_machine.ts";
+import {
+  type Schema,
+  TAKES_NO_INPUT,
+  toParser,
+} from "../../../contracts/state_machine.ts";
 import { checkCopy } from "../../../util/copies.ts";
-import { describeFound } from "../../../util/describe_value.ts";
 import { isObject } from "../../../util/is_object.ts";
 import { runWatched } from "../../../util/running_call.ts";
 import { type Field, parseField } from "../state/field.ts";
@@ -424,11 +427,7 @@ function undoRenames(
 
 function refuseInput(input: unknown): undefined {
   if (input === undefined) return undefined;
-  throw new TypeError(
-    `The input is ${
-      describeFound(input)
-    }, but the handler has no input schema. Options are the second argument`,
-  );
+  throw new TypeError(TAKES_NO_INPUT);
 }
 
 function refuseEvent(): never {

@@ -28,6 +28,7 @@ import { runWatched } from "../../../util/running_call.ts";
 import { type Bounds, encodeKey, toBounds } from "../store/keys.ts";
 import { FIELDS } from "../store/store.ts";
 import { encodeBorrowed } from "../store/values.ts";
+import { withSummary } from "../store/usage_errors.ts";
 import type { OutputOf } from "../types.ts";
 import { fingerprint, idOfRelease } from "./fingerprint.ts";
 import { assertValid, RowError } from "./row_schema.ts";
@@ -147,7 +148,8 @@ export function parseField(
       if (parse === undefined) assertShape(shape, value, []);
       else runWatched(schemaName, () => assertValid(parse, value));
     } catch (cause) {
-      throw new RowError(FIELDS, key, `Invalid state.${name}`, cause);
+      const subject = `Invalid state.${name}`;
+      throw withSummary(new RowError(FIELDS, key, subject, cause), subject);
     }
   };
   validate(initial);

@@ -14,6 +14,7 @@ import {
 } from "../../../codec/cbor_writer.ts";
 import { decodeKey } from "../store/keys.ts";
 import type { StoredEntry } from "../store/records.ts";
+import { usageError } from "../store/usage_errors.ts";
 import { INSPECT } from "./inspect.ts";
 
 /** The result of `page` on a table or an index. */
@@ -79,7 +80,7 @@ const ENTRIES = {
     return this[LAZY].get();
   },
   set(this: LazyPage, value: unknown) {
-    if (Object.isFrozen(this)) throw new TypeError("Cannot edit a frozen page");
+    if (Object.isFrozen(this)) throw usageError("Cannot edit a frozen page");
     this[LAZY].set(value);
   },
 };

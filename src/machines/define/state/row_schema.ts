@@ -20,6 +20,7 @@ import { runWatched } from "../../../util/running_call.ts";
 import type { Index } from "../store/indexes.ts";
 import { decodeKey, encodeKey } from "../store/keys.ts";
 import type { RowId } from "../store/records.ts";
+import { withSummary } from "../store/usage_errors.ts";
 
 /** A row or field that fails its schema or its migration. */
 export class RowError extends TypeError {
@@ -53,7 +54,10 @@ export function createValidator(
       const subject = `Invalid ${part} at state.${table}[${
         JSON.stringify(key)
       }]`;
-      throw new RowError(table, encodeKey(key), subject, cause);
+      throw withSummary(
+        new RowError(table, encodeKey(key), subject, cause),
+        `Invalid ${part} in state.${table}`,
+      );
     }
   };
   return (sortKey, row) => {

@@ -18,6 +18,7 @@ import {
   decodeKey,
   narrowBounds,
 } from "../store/keys.ts";
+import { usageError, withSummary } from "../store/usage_errors.ts";
 import type { BoundTypes, BoundUse, StoredKeys } from "./bound_types.ts";
 import { createLazyPage, type Page } from "./page.ts";
 import { invalidPosition } from "./position.ts";
@@ -83,7 +84,11 @@ export class Selection {
   ) {
     const { index } = types;
     const action = describeAction(index);
-    checkOptions(action, range, OPTIONS);
+    try {
+      checkOptions(action, range, OPTIONS);
+    } catch (error) {
+      throw withSummary(error, `${action}: an option is unknown or invalid`);
+    }
     this.#rows = rows;
     this.#index = index;
     this.#reverse = range.reverse ?? false;
@@ -99,12 +104,12 @@ export class Selection {
     this.#bounds = isVoid ? {} : resume ? bounds : { ...bounds };
     this.#cursorKey = resume && !index ? range.after : undefined;
     if (!index && mixesShapes(bounds)) {
-      throw new TypeError(
+      throw usageError(
         `${action}: the prefix is an array, so each bound must be one too`,
       );
     }
     if (lacksPrefix(bounds, index)) {
-      throw new TypeError(
+      throw usageError(
         `${action}: an open range over keys of several parts needs a prefix. Pass the leading parts that all its keys share, such as prefix: [tenant], or prefix: [] for all rows`,
       );
     }
@@ -161,10 +166,11 @@ export class Selection {
   ): Page<Key, Row, After> {
     const index = this.#index;
     if (this.#limit === 0) {
-      throw new RangeError(
+      throw usageError(
         `${
           describeAction(index)
         }: the limit of a page is 0, expected at least 1`,
+        RangeError,
       );
     }
     const rows = this.#rows();
@@ -240,7 +246,7 @@ export class Selection {
       if (bound === undefined) continue;
       const mismatch = this.#types.findMismatch(bound, keys, use);
       if (mismatch === undefined) continue;
-      throw new TypeError(
+      throw usageError(
         `${
           describeAction(this.#index)
         }: \`${name}\` has the wrong type: ${mismatch}. Convert it, or allow both types in the table's schema`,

@@ -22,6 +22,7 @@ import {
   type TableKey,
   toBounds,
 } from "../store/keys.ts";
+import { usageError } from "../store/usage_errors.ts";
 import { BoundTypes } from "./bound_types.ts";
 import type { CursorKey } from "./cursor_key.ts";
 import type { Page } from "./page.ts";
@@ -225,7 +226,7 @@ export class Table<
     const { indexes, readCursorKey } = bindings.get(this) ?? {};
     const types = indexes?.find(({ index }) => index?.name === name);
     if (types !== undefined) return new TableIndex(rows, types, readCursorKey);
-    throw new TypeError(
+    throw usageError(
       `Cannot use the index ${
         String(name)
       }: the table has no index with this name`,
@@ -273,7 +274,7 @@ export class Table<
   deleteRange(range: KeyRange<Key>): number {
     const selection = this.#select(range, "write");
     if (isUnbounded(range)) {
-      throw new TypeError(
+      throw usageError(
         "Cannot delete a range: its bounds are missing, empty or infinite. To delete all rows, call clear()",
       );
     }
@@ -281,7 +282,7 @@ export class Table<
       Object.values(range as object).includes(undefined) ||
       hasMissingPart(range)
     ) {
-      throw new TypeError(
+      throw usageError(
         "Cannot delete a range: a value is missing (an option is undefined, or a bound contains undefined or null). Pass the value, or omit the option",
       );
     }
@@ -382,7 +383,7 @@ export class Table<
   #rows(access: "read" | "write"): Rows {
     const rows = bindings.get(this)?.access(access);
     if (rows !== undefined) return rows;
-    throw new TypeError(
+    throw usageError(
       "Cannot use the table: this object only declares it. Use the table from the handler's `state` argument",
     );
   }

@@ -17,6 +17,7 @@ import {
   decodeKey,
   narrowBounds,
 } from "../store/keys.ts";
+import { usageError } from "../store/usage_errors.ts";
 import type { BoundTypes } from "./bound_types.ts";
 import type { CursorKey } from "./cursor_key.ts";
 import type { Page } from "./page.ts";
@@ -114,7 +115,7 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
       const [row] = this.#select({ prefix: values }).scan(readRow<Row>, 1);
       return row;
     }
-    throw new TypeError(
+    throw usageError(
       `Cannot use the index ${id}: get() received ${values.length} values, expected ${on.length}`,
     );
   }
@@ -259,7 +260,7 @@ function encodeBound(index: Index, values: unknown): string | undefined {
     for (const value of values) bound += encodeValue(id, value);
     return checkLength(index, bound);
   }
-  throw new TypeError(
+  throw usageError(
     `Cannot use the index ${id}: each bound must be an array of at most ${on.length} values`,
   );
 }

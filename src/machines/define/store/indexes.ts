@@ -9,7 +9,7 @@
  */
 import { decodeOwnCbor, encodeCborBorrowed } from "../../../codec/cbor.ts";
 import { HandlerError } from "../../../contracts/named_calls.ts";
-import { describeFound } from "../../../util/describe_value.ts";
+import { describeType } from "../../../util/describe_value.ts";
 import { isInstance } from "../../../util/realm.ts";
 import { RecordTree, TreeCursor } from "../../tree/record_tree.ts";
 import { KEY_ONLY, measureAt, type StoredValue } from "../../tree/records.ts";
@@ -25,6 +25,7 @@ import {
 } from "./keys.ts";
 import { putRecord, type StoreRow } from "./records.ts";
 import type { RangeListener } from "./subscriptions.ts";
+import { usageError } from "./usage_errors.ts";
 
 export interface Index {
   readonly name: string;
@@ -72,9 +73,9 @@ export function encodeValue(id: string | undefined, value: unknown): string {
   const part = isNumeric ? Number(value) : value;
   const isNumber = typeof part === "number" && !Number.isNaN(part);
   if (isNumber || typeof part === "string") return encodePart(part);
-  throw new TypeError(
+  throw usageError(
     `Cannot use the index ${id}: a value is ${
-      describeFound(value)
+      describeType(value)
     }, expected a string, a number, a boolean, a date, null or undefined`,
   );
 }

@@ -11,8 +11,9 @@
  *
  * @module
  */
-import { describeFound } from "../../../util/describe_value.ts";
+import { describeType } from "../../../util/describe_value.ts";
 import { isPlainArray } from "./values.ts";
+import { usageError } from "./usage_errors.ts";
 
 /**
  * The key of a row: a number, a string, or a tuple of these, such as
@@ -125,8 +126,9 @@ export function encodeKey(key: unknown): string {
   // The tag and the terminator of a string do not count.
   const length = sortKey.length - 2;
   if (length <= MAX_KEY_LENGTH) return sortKey;
-  throw new RangeError(
+  throw usageError(
     `Cannot use the key: it has ${length} characters, expected at most ${MAX_KEY_LENGTH}`,
+    RangeError,
   );
 }
 
@@ -135,12 +137,12 @@ export function encodeStoredKey(key: unknown): string {
   const isTuple = Array.isArray(key);
   const isNegativeZero = (part: unknown) => Object.is(part, -0);
   if (isTuple ? key.some(isNegativeZero) : isNegativeZero(key)) {
-    throw new TypeError(
+    throw usageError(
       "Cannot store the key: it is or contains -0, which would become 0. To negate a number, write 0 - n",
     );
   }
   if (!isTuple || isPlainArray(key)) return encodeKey(key);
-  throw new TypeError(
+  throw usageError(
     "Cannot store the key: a tuple key must be a plain array, without a subclass or extra properties",
   );
 }
@@ -247,9 +249,9 @@ export function encodePart(part: unknown): string {
   if (typeof part === "number" && !Number.isNaN(part)) {
     return encodeNumber(part);
   }
-  throw new TypeError(
+  throw usageError(
     `Cannot use the key: it is or contains ${
-      describeFound(part)
+      describeType(part)
     }, expected a string, a number or an array of these`,
   );
 }

@@ -16,6 +16,7 @@ import {
   TooLargeError,
 } from "../../../codec/value_size.ts";
 import { prototypeOf } from "../../../util/realm.ts";
+import { withSummary } from "./usage_errors.ts";
 
 /**
  * `maxDepth` is below the encoder's limit, because effects and entries add
@@ -58,9 +59,11 @@ function explain(cause: unknown, describe: () => string): unknown {
   if (!(cause instanceof NotPlainError)) return cause;
   const { path, what } = cause;
   const place = path.length === 0 ? "it" : path.join(".");
-  return new TypeError(
-    `Cannot encode ${describe()}: ${place} is ${what}, expected plain data`,
-    { cause },
+  const message =
+    `Cannot encode ${describe()}: ${place} is ${what}, expected plain data`;
+  return withSummary(
+    new TypeError(message, { cause }),
+    "Cannot encode a value of the handler: it is not plain data",
   );
 }
 
