@@ -38,6 +38,8 @@ jobs:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
         with:
           persist-credentials: false
+          # Some tests run the code of earlier commits.
+          fetch-depth: 0
       - uses: ./.github/actions/setup
         with:
           node: "20"

@@ -9,9 +9,8 @@ import {
   bundle,
   bundleOf,
   executableOf,
-  run,
 } from "../../../../../tools/programs.ts";
-import { temporaryDirectory } from "../../../temporary_directory.ts";
+import { extractCommit } from "../../../history.ts";
 import {
   type Command,
   type ProcessOptions,
@@ -54,8 +53,7 @@ export function bundleProgram(source: string, form?: Form): Command {
 
 /** Builds the server of an earlier commit of this repository. */
 export function buildRelease(runtime: Runtime, commit: string): Command {
-  const root = temporaryDirectory();
-  run("sh", ["-c", 'git archive "$1" | tar x -C "$2"', "sh", commit, root]);
+  const root = extractCommit(commit);
   const [source, file] = [join(root, SOURCE), join(root, "dist/kv.mjs")];
   if (runtime === "deno") return commandFor(runtime, source);
   bundle("-o", file, source);
