@@ -6,7 +6,7 @@
  * calls. A *chained* batch therefore runs only if its predecessor has run in
  * full. This also keeps the order when a message is lost or the leader changes.
  *
- * The shared request of a remote client is an unchained batch too.
+ * The shared request of a remote client is a batch too, see `rpc/protocol.ts`.
  *
  * @module
  */
@@ -41,12 +41,24 @@ export const FULL_LOAD = 100;
 /** The head of a CBOR array whose length follows in one byte. */
 const ARRAY_HEAD = 0x98;
 
-export interface Batch<Call> {
-  /** A random number that identifies one run of a member. */
+/** The place of a batch among those of its sender. */
+export interface ChainLink {
+  /** A random number that identifies one run of a member, or a client's lane. */
   readonly sender: number;
   readonly sequence: number;
   readonly isChained: boolean;
+}
+
+export interface Batch<Call> extends ChainLink {
   readonly calls: readonly Call[];
+}
+
+/**
+ * Returns the link for a batch that lacks some calls of its request, and so
+ * must not let a successor run. If it is chained, it runs nothing itself.
+ */
+export function breakChain(link?: ChainLink): ChainLink {
+  return { sender: 0, sequence: 0, isChained: link?.isChained ?? false };
 }
 
 /**

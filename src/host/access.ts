@@ -19,6 +19,8 @@ import type { WaitOptions } from "./options.ts";
 import type { AnyGroup } from "./raft_group.ts";
 import { LocalHost } from "./local_host.ts";
 
+export type { BatchResult, RemoteBatch } from "./defined/batches.ts";
+
 /** Runs work when Raft can spare the time. */
 export type HostBudget = Pick<TurnBudget, "run">;
 
@@ -35,7 +37,7 @@ export interface MemberAccess {
   readonly runner: Readonly<
     Pick<
       MemberContext["runner"],
-      "fence" | "historyId" | "sessionLimits" | "stateIndex"
+      "fence" | "historyId" | "sessionLimits" | "sessions" | "stateIndex"
     >
   >;
   readonly lifecycle: Readonly<

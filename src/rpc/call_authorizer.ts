@@ -162,6 +162,7 @@ export class CallAuthorizer {
       calls,
       timeoutMs: hasDeadline ? Math.min(timeoutMs, TIMEOUT_MS) : Infinity,
       isStreamable,
+      isOrdered: hints?.order !== undefined,
     });
     let hasCaller = false;
     const start = (at: number): Promise<CallDecision> => {

@@ -4,10 +4,15 @@
  *
  * @module
  */
+import { getOrAdd } from "../util/maps.ts";
+import { CommandLanes } from "./command_lanes.ts";
 import { MAX_SHARED_CALLS, MAX_SHARED_LENGTH } from "./protocol.ts";
 import {
+  type LanePlace,
   type RemoteCall,
   type RequestContext,
+  type RequestEnd,
+  type RequestProgress,
   SharedRequest,
 } from "./shared_request.ts";
 
@@ -25,6 +30,8 @@ const GROWTH = 1.1;
 /** Queues either the commands or the queries of a client. */
 export class CallQueue {
   readonly #context: RequestContext;
+  /** Present for commands. */
+  readonly #lanes: CommandLanes | undefined;
   /** The calls that may share a request, by their `shareKey`. */
   #waiting = new Map<string, RemoteCall[]>();
   #inFlightCount = 0;
@@ -36,27 +43,41 @@ export class CallQueue {
   #maxCalls = MAX_SHARED_CALLS;
 
   constructor(context: Omit<RequestContext, "onResponse">) {
+    const { http: { clock, sharing }, sessions, type } = context;
     this.#context = { ...context, onResponse: this.#responded.bind(this) };
+    this.#lanes = type === "query" ? undefined : new CommandLanes({
+      clock,
+      sessions,
+      canJoin: sharing === "task",
+      split: (calls) => splitCalls(calls, this.#maxCalls),
+      send: (calls, place) => this.#start(calls, place),
+    });
   }
 
   add(call: RemoteCall): void {
-    if (this.#context.http.sharing === "none") return this.#start([call]);
+    const { shareKey } = call;
+    if (this.#context.http.sharing === "none") {
+      return this.#dispatch([call], shareKey);
+    }
     if (this.#waiting.size === 0) this.#scheduleFlush();
-    const calls = this.#waiting.get(call.shareKey);
-    if (calls === undefined) this.#waiting.set(call.shareKey, [call]);
-    else calls.push(call);
+    getOrAdd(this.#waiting, shareKey, () => []).push(call);
   }
 
-  /** Resends the calls that a member has left out of its response. */
-  #responded(servedCount: number, returned: readonly RemoteCall[]): void {
-    if (returned.length > 0) {
-      this.#sendAll(returned, Math.max(1, servedCount));
-      // At most halve the limit, because the next results may be small again.
-      this.#maxCalls = Math.max(servedCount, Math.ceil(this.#maxCalls / 2));
-    } else if (servedCount >= this.#maxCalls) {
+  #responded(
+    { returned, servedCount }: RequestProgress,
+    isHeavy: boolean,
+  ): void {
+    if (returned.length === 0) {
+      if (servedCount < this.#maxCalls || isHeavy) return;
       const grown = Math.ceil(servedCount * GROWTH);
       this.#maxCalls = Math.min(grown, MAX_SHARED_CALLS);
+      return;
     }
+    // A lane resends its own commands. If none has run, its chain has broken.
+    if (!this.#lanes) this.#sendQueries(returned, Math.max(1, servedCount));
+    else if (servedCount === 0) return;
+    // At most halve the limit, because the next results may be small again.
+    this.#maxCalls = Math.max(servedCount, Math.ceil(this.#maxCalls / 2));
   }
 
   #scheduleFlush(): void {
@@ -71,39 +92,57 @@ export class CallQueue {
     const groups = this.#waiting;
     this.#waiting = new Map();
     this.#timer = undefined;
-    for (const calls of groups.values()) this.#sendAll(calls, this.#maxCalls);
+    groups.forEach(this.#dispatch);
   };
 
-  #sendAll(all: readonly RemoteCall[], maxCalls: number): void {
-    let calls: RemoteCall[] = [];
-    let length = 0;
-    for (const call of all) {
-      if (call.signal?.aborted) continue;
-      length += call.length;
-      const gapMs = Math.abs(call.deadline - (calls[0] ?? call).deadline) || 0;
-      const fits = length <= MAX_SHARED_LENGTH && calls.length < maxCalls &&
-        gapMs <= MAX_GAP_MS;
-      if (!fits && calls.length > 0) {
-        this.#start(calls);
-        calls = [];
-        length = call.length;
-      }
-      calls.push(call);
-    }
-    if (calls.length > 0) this.#start(calls);
+  readonly #dispatch = (calls: RemoteCall[], shareKey: string): void => {
+    if (this.#lanes) this.#lanes.add(shareKey, calls);
+    else this.#sendQueries(calls, this.#maxCalls);
+  };
+
+  #sendQueries(all: readonly RemoteCall[], maxCalls: number): void {
+    for (const calls of splitCalls(all, maxCalls)) void this.#start(calls);
   }
 
-  #start(calls: readonly RemoteCall[]): void {
+  async #start(
+    calls: readonly RemoteCall[],
+    place?: LanePlace,
+  ): Promise<RequestEnd> {
     this.#inFlightCount++;
-    void new SharedRequest(this.#context, calls).run().then(() => {
-      this.#inFlightCount--;
-      if (this.#timer === undefined) return;
+    const end = await new SharedRequest(this.#context, calls, place).run();
+    this.#inFlightCount--;
+    if (this.#timer !== undefined) {
       const { clock } = this.#context.http;
       clock.clearTimer(this.#timer);
       this.#timer = undefined;
       // Flush in a later task, so that the callers who have just received their
       // results can add their next calls to the same request.
       clock.schedule(this.#flush);
-    });
+    }
+    return end;
   }
+}
+
+/** Divides calls into requests, in order. Drops the aborted ones. */
+function splitCalls(
+  all: readonly RemoteCall[],
+  maxCalls: number,
+): RemoteCall[][] {
+  const requests: RemoteCall[][] = [];
+  let length = 0;
+  for (const call of all) {
+    if (call.signal?.aborted) continue;
+    length += call.length;
+    const calls = requests.at(-1) ?? [];
+    const [first] = calls;
+    const fits = first !== undefined && length <= MAX_SHARED_LENGTH &&
+      calls.length < maxCalls &&
+      (Math.abs(call.deadline - first.deadline) || 0) <= MAX_GAP_MS;
+    if (fits) calls.push(call);
+    else {
+      requests.push([call]);
+      length = call.length;
+    }
+  }
+  return requests;
 }

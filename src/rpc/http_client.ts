@@ -29,6 +29,7 @@ import {
   toCommand,
 } from "./client_calls.ts";
 import { Failover } from "./failover.ts";
+import { HeaderOrder } from "./header_order.ts";
 import { type HttpContext, readHeaders } from "./http.ts";
 import { follow } from "./http_feed.ts";
 import { LiveClient } from "./http_live.ts";
@@ -46,7 +47,10 @@ import type { RequestContext } from "./shared_request.ts";
  * with `forbidden` or `unreachable`.
  */
 export interface Client<C, Q, E> {
-  /** A method for each command. A call takes effect at most once. */
+  /**
+   * A method for each command. A call takes effect at most once, and calls with
+   * equal headers take effect in the order in which they were made.
+   */
   readonly commands: Methods<C, RemoteCommandOptions>;
   /** A method for each query. By default, the read is linearizable. */
   readonly queries: Methods<Q, Omit<ReadOptions, "forward" | "minIndex">>;
@@ -84,9 +88,12 @@ export function createHttpClient<C, Q, E>(http: HttpContext): Client<C, Q, E> {
   const sessions = new SessionSource(http.clock);
   const createCaller = (type: RequestContext["type"]) => {
     const queue = new CallQueue({ type, http, failover, sessions });
-    const outcome = type === "command" ? "notAppended" : undefined;
+    const order = type === "command" && typeof http.headers === "function"
+      ? new HeaderOrder(http.clock)
+      : undefined;
+    const caller = { type, http, queue, order };
     return (call: NamedCall, options: ReadOptions) =>
-      enqueue(http, queue, call, options, outcome);
+      enqueue(caller, call, options);
   };
   const command = createCaller("command");
   const query = createCaller("query");
@@ -112,19 +119,26 @@ export function createHttpClient<C, Q, E>(http: HttpContext): Client<C, Q, E> {
   };
 }
 
+interface Caller extends Pick<RequestContext, "http" | "type"> {
+  readonly queue: CallQueue;
+  readonly order: HeaderOrder | undefined;
+}
+
 async function enqueue(
-  http: HttpContext,
-  queue: CallQueue,
+  { http, order, queue, type }: Caller,
   call: NamedCall,
   { consistency, signal, timeoutMs = TIMEOUT_MS }: ReadOptions,
-  outcome: "notAppended" | undefined,
 ): Promise<Reply> {
+  const isCommand = type === "command";
   const deadline = http.clock.now() + timeoutMs;
+  const outcome = isCommand ? "notAppended" : undefined;
   const sent = copyInput(() => copyCall(call), outcome);
   signal?.throwIfAborted();
   // A `headers` function must run here, in the caller's asynchronous context.
-  const headers = await readHeaders(http, signal, timeoutMs);
-  const headersKey = JSON.stringify(headers);
+  const reading = readHeaders(http, signal, timeoutMs).then((headers) => (
+    { headers, headersKey: JSON.stringify(headers) }
+  ));
+  const { headers, headersKey } = await (order?.wait(sent, reading) ?? reading);
   const replied = new Promise<Reply>((resolve, reject) =>
     queue.add({
       sent,
@@ -133,7 +147,9 @@ async function enqueue(
       consistency,
       deadline,
       signal,
-      shareKey: `${timeoutMs} ${consistency} ${headersKey}`,
+      shareKey: isCommand
+        ? headersKey
+        : `${timeoutMs} ${consistency} ${headersKey}`,
       headersKey,
       runAsCaller: captureContext(),
       resolve,

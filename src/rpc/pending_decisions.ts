@@ -30,6 +30,8 @@ interface DecisionOptions {
   readonly timeoutMs: number;
   /** False if the response must have all results at once. */
   readonly isStreamable: boolean;
+  /** True if the calls must be served together, in one batch after any heartbeats. */
+  readonly isOrdered: boolean;
 }
 
 /** How long a decided call waits for others, which are cheaper to serve together. */
@@ -157,8 +159,11 @@ export class PendingDecisions {
   /** Resolves with the next batch. An empty batch serves as a heartbeat. */
   async take(): Promise<DecidedCalls> {
     if (this.#undecided.size > 0) await this.#waitForBatch();
-    const decided = this.#decided;
     const isLast = this.#undecided.size === 0;
+    if (this.#options.isOrdered && !isLast) {
+      return { positions: [], admissions: [], isLast };
+    }
+    const decided = this.#decided;
     this.#decided = new Map();
     const admissions = await Promise.all(
       this.#options.calls.map((_, at) => decided.get(at) ?? null),
@@ -189,14 +194,15 @@ export class PendingDecisions {
   }
 
   async #waitForBatch(): Promise<void> {
-    const { clock, isStreamable, progress, timeoutMs } = this.#options;
+    const { clock, isOrdered, isStreamable, progress, timeoutMs } =
+      this.#options;
     const deadline = this.#arrivedAt + timeoutMs;
     const since = clock.now();
     const isAdvancing = (now: number) =>
       now - progress.advancedAt(this.#arrivedAt) < MAX_STALL_MS;
     for (let now = since; this.#undecided.size > 0; now = clock.now()) {
       let wakeAt = deadline;
-      if (isStreamable && this.#decided.size > 0) {
+      if (isStreamable && !isOrdered && this.#decided.size > 0) {
         const dueAt = Math.max(this.#firstDecidedAt, since) + MAX_LAG_MS;
         if (now >= dueAt) return;
         wakeAt = Math.min(wakeAt, dueAt);

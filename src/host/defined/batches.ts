@@ -14,7 +14,9 @@ import {
   BATCH_NONCE,
   BATCH_WINDOW,
   type BatchReply,
+  breakChain,
   type CallOutcome,
+  type ChainLink,
   isOmitted,
   NO_CALL,
 } from "../../codec/batch.ts";
@@ -48,9 +50,19 @@ const MAX_BATCH_BYTES = 64 << 10;
 const ENVELOPE_BYTES = 96;
 
 /** Names the session that holds the outcomes of a batch. */
-export interface BatchSession {
+interface BatchSession {
   readonly client: string;
   readonly afterIndex: LogIndex;
+}
+
+/** A remote client's batch has a session of its own. */
+export interface RemoteBatch extends BatchSession {
+  readonly link?: ChainLink | undefined;
+}
+
+export interface BatchResult extends Committed<CallOutcome[]> {
+  /** See {@linkcode BatchReply.load}. */
+  readonly load: number;
 }
 
 class BatchedCall extends PendingCall<Reply> {
@@ -140,49 +152,54 @@ export class Batches<R> {
 
   /**
    * Proposes a remote client's calls as one batch, under the client's session.
-   * Omits calls that this member cannot accept. The client must resend them,
-   * like calls that the leader cuts from the batch. Rejects if no call remains.
+   * The batch ends before the first call that this member cannot accept, and the
+   * client must resend the others, as if the leader had cut it. An empty batch
+   * keeps all later copies from running.
    */
   addOnce(
     encoders: readonly ((() => Uint8Array) | null)[],
-    batchSession: BatchSession,
+    { link, ...batchSession }: RemoteBatch,
     wait: ProposalWait,
     listener?: AppendListener,
-  ): Promise<Committed<CallOutcome[]>> {
+  ): Promise<BatchResult> {
     const { proposals, sessionLimits } = this.#parts;
     const { maxEntryBytes } = this.#context.settings.core;
     let bytesLeft = maxEntryBytes - ENVELOPE_BYTES -
       encoders.length * NO_CALL.length;
-    let refusal: unknown;
+    const encoded: Uint8Array[] = [];
     // These only count toward the limits and metrics. The batch has the results.
     const calls = new Map<number, BatchedCall>();
-    for (const [at, encode] of encoders.entries()) {
-      try {
+    try {
+      for (const [at, encode] of encoders.entries()) {
         const data = encode?.();
-        if (!data || calls.size > 0 && data.length > bytesLeft) continue;
-        const error = proposals.room.reserve(data.length, wait.deadline);
-        if (error !== null) throw error;
-        bytesLeft -= data.length;
-        calls.set(at, this.#track(new BatchedCall(wait, noop, noop), data));
-      } catch (error) {
-        refusal ??= error;
+        if (data !== undefined) {
+          if (calls.size > 0 && data.length > bytesLeft) break;
+          const error = proposals.room.reserve(data.length, wait.deadline);
+          if (error !== null) throw error;
+          bytesLeft -= data.length;
+          calls.set(at, this.#track(new BatchedCall(wait, noop, noop), data));
+        }
+        encoded.push(data ?? NO_CALL);
       }
+    } catch (error) {
+      // An error that blames one call must not fail the others.
+      const isForAll = isRaftError(error) && error.retryable ||
+        encoders.filter((encode) => encode).length === 1;
+      if (calls.size === 0 && isForAll) return this.#calls.refuse(error);
     }
-    if (calls.size === 0) return this.#calls.refuse(refusal);
-    const data = this.#encodeBatch(batchSession, {
-      sender: 0,
-      sequence: 0,
-      isChained: false,
-      calls: encoders.map((_, at) => calls.get(at)?.data ?? NO_CALL),
+    const isWhole = link !== undefined && encoded.length === encoders.length;
+    const data = this.#encodeBatch(batchSession, 0, {
+      ...isWhole ? link : breakChain(link),
+      calls: encoded,
     });
     return new Promise((resolve, reject) => {
       const onResult = (committed: Committed<R>) => {
-        const { value = [] } = committed.result as BatchReply;
+        const { load = 0, value = [] } = committed.result as BatchReply;
         for (const [at, call] of calls) {
           this.#settle(call, value[at]);
           this.#calls.withdraw(call);
         }
-        resolve({ ...committed, result: value });
+        resolve({ ...committed, result: value, load });
       };
       const onError = (error: unknown) => {
         for (const call of calls.values()) this.#calls.reject(call, error);
@@ -317,9 +334,11 @@ export class Batches<R> {
     const { clock, core } = this.#context;
     const sender = this.#sender ??= uniqueInteger(() => clock.random());
     const client = sender.toString(36);
-    return this.#encodeBatch({ client, afterIndex: core.commitIndex }, {
+    const batchSession = { client, afterIndex: core.commitIndex };
+    const sequence = this.#nextSequence++;
+    return this.#encodeBatch(batchSession, sequence, {
       sender,
-      sequence: this.#nextSequence++,
+      sequence,
       isChained: this.#inFlight.length > 0,
       calls: calls.map(({ data }) => data),
     });
@@ -327,12 +346,13 @@ export class Batches<R> {
 
   #encodeBatch(
     batchSession: BatchSession,
+    sequence: number,
     batch: Batch<Uint8Array>,
   ): Uint8Array {
     return this.#context.runner.codec.encodeBatch(batch, {
       ...batchSession,
       nonce: BATCH_NONCE,
-      sequence: batch.sequence,
+      sequence,
     });
   }
 

@@ -83,12 +83,14 @@ async function check(world: World, call: Call, load: Load): Promise<void> {
   let turn = 0;
   const fetch = (url: string, init: RequestInit) =>
     world.fetch(url.replace(/\/\/./, `//${"abc"[turn++ % 3]}`), init);
+  let user = "ada";
+  const headers = () => ({ user });
   const clients = Array.from(
     { length: load.clientCount },
     () =>
       load.isBalanced
-        ? world.sharing({ fetch }, URLS.slice(0, 1))
-        : world.sharing(),
+        ? world.sharing({ fetch, headers }, URLS.slice(0, 1))
+        : world.sharing({ headers }),
   );
   const before = await world.member.queries.total();
   const delays: Promise<number>[] = [];
@@ -96,7 +98,10 @@ async function check(world: World, call: Call, load: Load): Promise<void> {
   for (let round = 0; round < ROUNDS; round++) {
     const start = performance.now();
     for (const client of clients) {
+      // A command that hangs holds up the later ones of its own user.
+      if (call === KINDS.commands) user = "bob";
       if (load.hangs) hanging.push(call(client, HANGING).catch(() => "failed"));
+      user = "ada";
       for (let at = 0; at < load.callCount; at++) {
         const delay = () => performance.now() - start;
         delays.push(call(client, POOLED).then(delay, () => Infinity));

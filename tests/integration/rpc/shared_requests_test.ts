@@ -155,15 +155,15 @@ describe("The calls of a turn", () => {
     }
   }, { sessions: {} });
 
-  test("do not wait long for a call whose authorization hangs", async (world) => {
+  test("wait for a call whose authorization hangs only until its deadline", async (world) => {
     const authorize: RpcOptions["authorize"] = ({ name }) =>
       name === "greet" ? new Promise(() => {}) : "ada";
     serve(world, () => ({ authorize }));
     const { add, greet } = world.sharing().commands;
     const wait = { timeoutMs: 2_000 };
     assertEquals(
-      await settle([greet("a", wait), add(1, wait)]),
-      ["unreachable unknown", 1],
+      await settle([add(1, wait), greet("a", wait), add(1)]),
+      [1, "unreachable unknown", 2],
     );
   });
 

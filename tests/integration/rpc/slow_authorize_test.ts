@@ -32,6 +32,13 @@ function serve({ apps, members }: World, given: RpcOptions["authorize"]): void {
   });
 }
 
+/** A member that ignores the order serves commands in parts, like queries. */
+function withoutOrder(init: RequestInit): RequestInit {
+  const body = JSON.parse(`${init.body}`);
+  delete body.hints.order;
+  return { ...init, body: JSON.stringify(body) };
+}
+
 const KINDS: Record<string, (client: Client, ms: number) => Promise<unknown>> =
   {
     command: ({ commands }, ms) => commands.pad(ms),
@@ -45,16 +52,20 @@ const KINDS: Record<string, (client: Client, ms: number) => Promise<unknown>> =
 
 for (const [kind, call] of Object.entries(KINDS)) {
   describe(`A ${kind} that shares a request`, () => {
-    /** Each call must end as it would alone, at most `slackMs` later in virtual time. */
+    /**
+     * Each call must end as it would alone, at most `slackMs` later in virtual time.
+     * Commands run in order, so they end with the slowest one.
+     */
     const check = (client: Client, delays: number[], slackMs: number) =>
       Promise.all(delays.map(async (ms) => {
         const calling = call(client, ms).then(
           (text) => `${text}`.length,
           (error) => error.code,
         );
+        const dueMs = kind.endsWith("command") ? Math.max(...delays) : ms;
         const late = new AbortController();
         const limit = new Promise((resolve) => {
-          const timer = setTimeout(resolve, ms + slackMs, "late");
+          const timer = setTimeout(resolve, dueMs + slackMs, "late");
           late.signal.onabort = () => clearTimeout(timer);
         });
         const outcome = await Promise.race([calling, limit]);
@@ -97,10 +108,13 @@ for (const [kind, call] of Object.entries(KINDS)) {
 }
 
 describe("A call whose authorization is slow", () => {
-  test("delays no command of a client that has been idle", async (world) => {
+  test("delays no other user of a client that has been idle", async (world) => {
     serve(world, authorize);
-    const { pad } = world.sharing().commands;
-    const [slow, fast] = [pad(6_000), pad(0)];
+    const users = ["ada", "bob"];
+    const { pad } = world.sharing({
+      headers: () => ({ user: `${users.shift()}` }),
+    }).commands;
+    const [slow, fast] = [pad(6_000, { timeoutMs: 20_000 }), pad(0)];
     assertEquals(await Promise.race([fast, sleep(200)]), "");
     assertEquals((await slow).length, 6_000);
   }, { sessions: {} });
@@ -152,7 +166,7 @@ describe("A call whose authorization is slow", () => {
     const sizes: number[] = [];
     const { pad } = world.sharing({
       async fetch(url, init) {
-        const response = await world.fetch(url, init);
+        const response = await world.fetch(url, withoutOrder(init));
         const bytes = await response.arrayBuffer();
         sizes.push(bytes.byteLength);
         return new Response(bytes, response);
@@ -183,7 +197,7 @@ describe("A call whose authorization is slow", () => {
     let breaks = false;
     const { add } = world.sharing({
       async fetch(url, init) {
-        const response = await world.fetch(url, init);
+        const response = await world.fetch(url, withoutOrder(init));
         if (!breaks) return response;
         breaks = false;
         const [firstPart] = (await response.text()).split(/(?<=\n\n)/);

@@ -117,45 +117,52 @@ describe("The remote protocol", () => {
 });
 
 describe("A client", () => {
-  test("reports a truncated or malformed response as an unknown outcome", async (world) => {
-    const { commands, proxy, queries } = throughProxy(world);
-    const cuts = Array.from({ length: 45 }, (_, end) => (bytes: Uint8Array) => {
-      assert(end < bytes.length);
-      return bytes.subarray(0, end % 2 ? -end : end);
-    });
-    const served = { isLeader: true, index: 1 };
-    const cutMap = encodeCbor(new Map([["a", "b"]])).subarray(0, 3);
-    const results = [
-      7,
-      "a",
-      [],
-      {},
-      { error: null },
-      { error: 7 },
-      { cbor: 7 },
-      {
-        cbor: cutMap,
-      },
-    ];
-    const bodies = [
-      ...[null, 7, [], served, { results: [{ value: 1 }] }, {
-        results: [null],
-      }],
-      ...[null, "a", [], [null, null]].map((results) => ({
-        ...served,
-        results,
-      })),
-      ...results.map((result) => ({ ...served, results: [result] })),
-      { ...served, index: "1", results: [{}] },
-    ].map((body) => () => encodeCbor(body));
-    for (const [count, damage] of [...cuts, ...bodies].entries()) {
-      proxy.damage = (bytes) => bytes;
-      assertEquals(await queries.total(), count);
-      proxy.damage = damage;
-      assertEquals(await failure(commands.add(1)), "unreachable unknown");
-      assertEquals(await failure(queries.total()), "unreachable undefined");
-    }
-  });
+  test(
+    "reports a truncated or malformed response as an unknown outcome",
+    async (world) => {
+      const { commands, proxy, queries } = throughProxy(world);
+      const cuts = Array.from(
+        { length: 45 },
+        (_, end) => (bytes: Uint8Array) => {
+          assert(end < bytes.length);
+          return bytes.subarray(0, end % 2 ? -end : end);
+        },
+      );
+      const served = { isLeader: true, index: 1 };
+      const cutMap = encodeCbor(new Map([["a", "b"]])).subarray(0, 3);
+      const results = [
+        7,
+        "a",
+        [],
+        {},
+        { error: null },
+        { error: 7 },
+        { cbor: 7 },
+        {
+          cbor: cutMap,
+        },
+      ];
+      const bodies = [
+        ...[null, 7, [], served, { results: [{ value: 1 }] }, {
+          results: [null],
+        }],
+        ...[null, "a", [], [null, null]].map((results) => ({
+          ...served,
+          results,
+        })),
+        ...results.map((result) => ({ ...served, results: [result] })),
+        { ...served, index: "1", results: [{}] },
+      ].map((body) => () => encodeCbor(body));
+      for (const [count, damage] of [...cuts, ...bodies].entries()) {
+        proxy.damage = (bytes) => bytes;
+        assertEquals(await queries.total(), count);
+        proxy.damage = damage;
+        assertEquals(await failure(commands.add(1)), "unreachable unknown");
+        assertEquals(await failure(queries.total()), "unreachable undefined");
+      }
+    },
+    { sessions: {} },
+  );
 
   test("passes on the error code of a later release, without a retry", async (world) => {
     const { proxy, queries } = throughProxy(world);
