@@ -22,6 +22,7 @@ import { parseCall, parseInput, toErrorReply } from "./calls.ts";
 import type { ForkSource } from "./leader/fork_state.ts";
 import { assertReadable, upgradeForQueries } from "./releases/migrations.ts";
 import { requestPins } from "./releases/repair.ts";
+import { PageBudget } from "./state/page_budget.ts";
 import { withoutPromise } from "./state/state_view.ts";
 import { StoreTransaction } from "./state/transaction.ts";
 import { isOverLimit, WorkBudget } from "./state/work_budget.ts";
@@ -118,6 +119,7 @@ export class QueryRunner {
     const transaction = this.#beginRead(onRead);
     const ctx = { cursor: at.cursor, caller: call.caller };
     const budget = new WorkBudget(call.name, view.electionMs);
+    transaction.pages = new PageBudget(budget, MAX_ANSWER_BYTES, Infinity);
     try {
       const value = view.run(transaction, () => {
         const answer = withoutPromise(handler.run(view.state, input, ctx));

@@ -5,21 +5,22 @@
  * @module
  */
 import { decodeOwnCbor } from "../../../codec/cbor.ts";
-import { countValues } from "../../../codec/cbor_scan.ts";
 import {
   type CborWriter,
   LAZY,
   type LazyProperty,
   type Path,
 } from "../../../codec/cbor_writer.ts";
-import { decodeKey } from "../store/keys.ts";
-import type { StoredEntry } from "../store/records.ts";
 import { usageError } from "../store/usage_errors.ts";
+import type { TableKey } from "../store/keys.ts";
 import { INSPECT } from "./inspect.ts";
 
 /** The result of `page` on a table or an index. */
 export interface Page<Key, Row, After = Key> {
-  /** At most `limit` keys and rows, in the order of the scan. */
+  /**
+   * At most `limit` keys and rows, in the order of the scan. A page can have fewer
+   * without being the last.
+   */
   entries: [key: Key, row: Row][];
   /**
    * The `after` of the next page. Absent if no more rows are in the range. On
@@ -28,20 +29,24 @@ export interface Page<Key, Row, After = Key> {
   next?: After;
 }
 
+/**
+ * A key, the CBOR of its row, which the store never overwrites, and the number of
+ * values in the row.
+ */
+export type EncodedEntry = [key: TableKey, row: Uint8Array, values: number];
+
 class LazyEntries implements LazyProperty {
   readonly key = "entries";
   /** Dropped once the handler has used `entries`, because it may edit them. */
-  #stored: readonly StoredEntry[] | undefined;
+  #stored: readonly EncodedEntry[] | undefined;
   #value: unknown;
 
-  constructor(stored: readonly StoredEntry[]) {
+  constructor(stored: readonly EncodedEntry[]) {
     this.#stored = stored;
   }
 
   get(): unknown {
-    const decode = (
-      [key, row]: StoredEntry,
-    ) => [decodeKey(key), decodeOwnCbor(row)];
+    const decode = ([key, row]: EncodedEntry) => [key, decodeOwnCbor(row)];
     if (this.#stored) this.set(this.#stored.map(decode));
     return this.#value;
   }
@@ -56,10 +61,10 @@ class LazyEntries implements LazyProperty {
     if (this.#stored === undefined || get !== ENTRIES.get) return false;
     writer.meter?.addValues(1 + this.#stored.length);
     writer.array(this.#stored.length);
-    for (const [key, row] of this.#stored) {
+    for (const [key, row, values] of this.#stored) {
       writer.array(2);
-      writer.value(decodeKey(key), path);
-      writer.meter?.addValues(countValues(row));
+      writer.value(key, path);
+      writer.meter?.addValues(values);
       writer.meter?.addBytes(row.length);
       writer.encoded(row);
     }
@@ -92,7 +97,7 @@ const SHOW = {
   },
 };
 
-export function createLazyPage(stored: readonly StoredEntry[]): object {
+export function createLazyPage(stored: readonly EncodedEntry[]): object {
   const page = Object.defineProperty({}, "entries", ENTRIES);
   Object.defineProperty(page, LAZY, { value: new LazyEntries(stored) });
   return Object.defineProperty(page, INSPECT, SHOW);

@@ -20,7 +20,7 @@ import {
 } from "../store/keys.ts";
 import { usageError, withSummary } from "../store/usage_errors.ts";
 import type { BoundTypes, BoundUse, StoredKeys } from "./bound_types.ts";
-import { createLazyPage, type Page } from "./page.ts";
+import type { Page } from "./page.ts";
 import { invalidPosition } from "./position.ts";
 import type { Rows } from "./transaction.ts";
 
@@ -174,34 +174,30 @@ export class Selection {
       );
     }
     const rows = this.#rows();
-    const { keys, last } = this.#findPage(rows);
-    const stored = rows.getStored(keys);
-    const page: Page<Key, Row, After> = stored
-      ? createLazyPage(stored) as Page<Key, Row, After>
-      : { entries: keys.map((key) => readEntry<Key, Row>(key, rows)) };
+    const { add, finish } = rows.openPage();
+    const last = this.#fillPage(rows, add);
+    const page = finish() as Page<Key, Row, After>;
     if (last !== undefined) page.next = toAfter(last);
     return page;
   }
 
-  /**
-   * Returns the keys of a page. `last` is its last entry, and is set only if
-   * more rows follow.
-   */
-  #findPage(rows: Rows): { keys: string[]; last?: string } {
+  /** Adds rows until the page is full. Returns its last entry if more rows follow. */
+  #fillPage(rows: Rows, add: (key: string) => boolean): string | undefined {
     // No handler runs during this scan, so the index need not be frozen.
     const tree = this.#lookUp(rows, 1);
     const { rest } = this.#split(rows, tree, this.#intervals, this.#offset);
-    const keys: string[] = [];
-    let last = "";
+    let count = 0;
+    let last: string | undefined;
     for (const bounds of rest) {
       const cursor = new TreeCursor(bounds, this.#reverse);
       for (let entry; (entry = rows.advance(cursor, this.#index?.id, tree));) {
-        if (keys.length === this.#limit) return { keys, last };
+        if (count++ === this.#limit) return last;
         this.#rows(); // Charges for the row, as in `scan`.
-        keys.push(this.#keyOf(last = entry));
+        if (!add(this.#keyOf(entry))) return last;
+        last = entry;
       }
     }
-    return { keys };
+    return undefined;
   }
 
   *scan<T>(

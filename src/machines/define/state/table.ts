@@ -322,6 +322,11 @@ export class Table<
    * key of the page: pass it as `after`, with the same range and no `offset`, to
    * continue. Compare it with `undefined`, because `0` and `""` are keys too.
    *
+   * A page ends early if more rows would bring the call near its limit of size or
+   * work, so only a missing `next` marks the end. If the range has any rows, the
+   * page has at least one. To get all `limit` rows or fail, use
+   * {@linkcode Table.entries}.
+   *
    * `next` discloses that key, even if your query leaves its row out. The `next`
    * of an index is encrypted.
    *

@@ -155,6 +155,7 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
   /**
    * Returns up to `limit` entries of a range. If more follow, `next` is URL-safe
    * text: pass it as `after`, with the same range and no `offset`, to continue.
+   * Like {@linkcode Table.page}, it ends early to stay within the call's limits.
    *
    * `next` is encrypted, so it discloses neither the indexed values nor the key.
    *

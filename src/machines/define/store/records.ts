@@ -13,9 +13,6 @@ export interface StoreRow {
   readonly value: Uint8Array;
 }
 
-/** A sort key and the bytes of its row, which the store never overwrites. */
-export type StoredEntry = readonly [key: string, row: Uint8Array];
-
 /** The table and the sort key of a row. */
 export type RowId = { readonly table: string; readonly key: string };
 

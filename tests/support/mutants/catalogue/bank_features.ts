@@ -131,8 +131,8 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     what: "an unread page returns rows that still need a migration",
     tests: PAGE_TESTS,
     patches: [{
-      find: `if (records.some(isOld)) return undefined;`,
-      replace: `if (records.some(isOld) && keys.length < 0) return undefined;`,
+      find: `if (steps.length === 0) return record.value;`,
+      replace: `if (steps.length >= 0) return record.value;`,
     }],
   },
   {
@@ -141,9 +141,8 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     what: "a live query misses a change of a row in its page",
     tests: PAGE_TESTS,
     patches: [{
-      find: `this.#noteRead(key);
-      this.#call?.budget?.spendRead(value);`,
-      replace: `this.#call?.budget?.spendRead(value);`,
+      find: `onRead?.(this.#name, only(sortKey));`,
+      replace: `void onRead;`,
     }],
   },
   {
@@ -152,8 +151,8 @@ export const BANK_FEATURE_BUGS: readonly Mutant[] = [
     what: "the values of an unread page do not count toward the limit",
     tests: PAGE_TESTS,
     patches: [{
-      find: `writer.meter?.addValues(countValues(row));`,
-      replace: `countValues(row);`,
+      find: `writer.meter?.addValues(values);`,
+      replace: `void values;`,
     }],
   },
 ];
