@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { toJson } from "../codec/json.ts";
+import { toExactJson, toJson } from "../codec/json.ts";
 import type { FeedEntry } from "../host/feed/feed.ts";
 import { toFeedItems } from "../host/feed/watch.ts";
 import type { LogIndex } from "../core/types.ts";
@@ -26,7 +26,9 @@ const utf8 = new TextEncoder();
 interface CachedEntry {
   readonly index: LogIndex;
   readonly historyId: string | null;
-  /** The cached entries of the same member. */
+  /** True if the events keep their `undefined` properties. */
+  readonly isExact: boolean;
+  /** The cached entries of the same member, in the same format. */
   readonly siblings: Map<LogIndex, CachedEntry>;
   /** An event is cleared when it has been encoded. */
   readonly events: unknown[];
@@ -35,17 +37,23 @@ interface CachedEntry {
   bytes: number;
 }
 
-export function formatEvent(head: string, data: unknown): string {
-  return `${head}\ndata: ${JSON.stringify(toJson(data))}\n\n`;
+export function formatEvent(
+  head: string,
+  data: unknown,
+  isExact = false,
+): string {
+  const json = isExact ? toExactJson(data) : toJson(data);
+  return `${head}\ndata: ${JSON.stringify(json)}\n\n`;
 }
 
 /**
- * Decodes and encodes each event only once. The least recently used entry is
- * evicted even if a reader has stalled in the middle of it, so readers cannot
- * pin memory.
+ * Decodes and encodes each event only once per format. The least recently used
+ * entry is evicted even if a reader has stalled in the middle of it, so readers
+ * cannot pin memory.
  */
 export class EventCache {
-  readonly #byFeed = new WeakMap<object, Map<LogIndex, CachedEntry>>();
+  readonly #plainByFeed = new WeakMap<object, Map<LogIndex, CachedEntry>>();
+  readonly #exactByFeed = new WeakMap<object, Map<LogIndex, CachedEntry>>();
   /** All cached entries, the least recently used first. */
   readonly #entries = new Set<CachedEntry>();
   #bytes = 0;
@@ -54,14 +62,20 @@ export class EventCache {
    * Returns the chunks of an entry's unread events, which may end within an
    * event. The iteration throws if the entry is evicted before it ends.
    */
-  read(feed: object, source: FeedEntry): Iterable<Uint8Array> {
+  read(
+    feed: object,
+    source: FeedEntry,
+    isExact: boolean,
+  ): Iterable<Uint8Array> {
     const { historyId, index, size, skipped } = source;
-    const siblings = this.#byFeed.get(feed) ?? new Map<LogIndex, CachedEntry>();
+    const byFeed = isExact ? this.#exactByFeed : this.#plainByFeed;
+    const siblings = byFeed.get(feed) ?? new Map<LogIndex, CachedEntry>();
     let entry = siblings.get(index);
     if (entry === undefined) {
       const events = [...source.decode()];
-      entry = { index, historyId, siblings, events, parts: [], bytes: 0 };
-      this.#byFeed.set(feed, siblings.set(index, entry));
+      const place = { index, historyId, isExact, siblings };
+      entry = { ...place, events, parts: [], bytes: 0 };
+      byFeed.set(feed, siblings.set(index, entry));
       this.#grow(entry, ENTRY_BYTES + (events.length > PART_EVENTS ? size : 0));
     }
     return this.#chunks(entry, skipped, entry.events.length);
@@ -95,10 +109,10 @@ export class EventCache {
   }
 
   #encode(entry: CachedEntry, start: number): Uint8Array[] {
-    const { events, historyId, index } = entry;
+    const { events, historyId, index, isExact } = entry;
     const end = start + PART_EVENTS;
     const texts = toFeedItems(historyId, index, events, start, end)
-      .map(({ cursor, event }) => formatEvent(`id: ${cursor}`, event));
+      .map(({ cursor, event }) => formatEvent(`id: ${cursor}`, event, isExact));
     const bytes = utf8.encode(texts.join(""));
     events.fill(undefined, start, end);
     this.#grow(entry, bytes.length);

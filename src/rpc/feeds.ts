@@ -96,8 +96,9 @@ export class RemoteFeeds {
     caller: string,
     pipe?: FeedPipe,
   ): Response {
-    let after = request.headers.get("last-event-id") ??
-      new URL(request.url).searchParams.get("after");
+    const query = new URL(request.url).searchParams;
+    const isExact = query.has("exact");
+    let after = request.headers.get("last-event-id") ?? query.get("after");
     if (after !== null && parseCursor(after) === undefined) {
       throw invalid("`after` is not the cursor of an event or a query");
     }
@@ -109,7 +110,8 @@ export class RemoteFeeds {
         after ??= formatCursor(historyId, stateIndex);
         return `event: start\nid: ${after}`;
       },
-      send: (write, signal) => this.#sendEvents(member, after, write, signal),
+      send: (write, signal) =>
+        this.#sendEvents(member, { after, isExact }, write, signal),
     }, pipe);
   }
 
@@ -212,12 +214,12 @@ export class RemoteFeeds {
 
   async #sendEvents(
     { feed }: FeedMember,
-    after: string | null,
+    { after, isExact }: { after: string | null; isExact: boolean },
     write: WriteEvents,
     signal: AbortSignal,
   ): Promise<void> {
     const from = { ...parseCursor(after) as Cursor, skipsReplay: false };
-    const read = (entry: FeedEntry) => [this.#cache.read(feed, entry)];
+    const read = (entry: FeedEntry) => [this.#cache.read(feed, entry, isExact)];
     const pause = () => this.#pause(signal);
     for await (const page of feed.read(from, signal, { read, pause })) {
       const chunks = coalesce(page);

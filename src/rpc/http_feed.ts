@@ -30,11 +30,11 @@ export async function* follow<E>(
     if (hasConnected) await untilVisible(signal);
     const timeoutMs = hasConnected ? Infinity : TIMEOUT_MS;
     const turn = await takeTurn(context, signal, timeoutMs);
-    const query = after === undefined
-      ? ""
-      : `?${new URLSearchParams({ after })}`;
+    // `exact` keeps the `undefined` properties of events.
+    const query = new URLSearchParams({ exact: "" });
+    if (after !== undefined) query.set("after", after);
     const messages = openStream(context, failover, {
-      search: query,
+      search: `?${query}`,
       headers: () => readHeaders(context, turn.signal),
       deadline: clock.now() + timeoutMs,
       signal: turn.signal,

@@ -152,7 +152,8 @@ describe("Version 1 of the remote protocol", () => {
           present(golden.client[requests.length]).response;
         const accept = new Headers(init.headers).get("accept");
         requests.push({
-          path,
+          // A member of 0.1.0 ignores this parameter.
+          path: path.replace("?exact=", ""),
           accept,
           body: JSON.parse(`${init.body ?? null}`),
         });
