@@ -102,7 +102,7 @@ const handlers = {
   err: {
     input: z.string(),
     run: (state: Loose, name: string, ctx: Loose) =>
-      MISTAKES[name]!(state, [...state.rows.values()][0], ctx),
+      MISTAKES[name]?.(state, [...state.rows.values()][0], ctx),
   },
   put: { input: NUMBERS, run() {} },
   bare: { run() {} },
@@ -131,7 +131,7 @@ const newMachine = defineMachine({
   queries: {
     errQuery: handlers.err,
     putQuery: handlers.put,
-    bareQuery: () => null,
+    bareQuery: handlers.bare as Loose,
   },
 });
 

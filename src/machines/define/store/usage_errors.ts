@@ -8,25 +8,26 @@
  * @module
  */
 
-const publicMessages = new WeakMap<object, string>();
+const PUBLIC_MESSAGE = Symbol("publicMessage");
 
 /**
  * Creates an error that reaches remote callers unchanged. The message may name
  * tables, indexes, types and limits, but no key, value or path within a value.
  */
 export function usageError(message: string, Class = TypeError): Error {
-  const error = new Class(message);
-  publicMessages.set(error, message);
-  return error;
+  return publish(new Class(message), message);
 }
 
 /** Gives remote callers a summary in place of a message that quotes data. */
 export function withSummary<E>(error: E, summary: string): E {
-  publicMessages.set(error as object, `${summary}. See the server's log`);
-  return error;
+  return publish(error, `${summary}. See the server's log`);
+}
+
+function publish<E>(error: E, value: string): E {
+  return Object.defineProperty(error, PUBLIC_MESSAGE, { value });
 }
 
 /** Returns `undefined` for the exceptions of an application. */
 export function publicMessageOf(thrown: unknown): string | undefined {
-  return publicMessages.get(thrown as object);
+  return Reflect.get(Object(thrown), PUBLIC_MESSAGE);
 }
