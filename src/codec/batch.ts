@@ -5,6 +5,8 @@
  * resends the others. Batches are pipelined, so later ones would overtake those
  * calls. A *chained* batch therefore runs only if its predecessor has run in
  * full. This also keeps the order when a message is lost or the leader changes.
+ * A batch that arrives after a later one has run is the late copy of one that
+ * its sender has withdrawn, and runs nothing (H147).
  *
  * The shared request of a remote client is a batch too, see `rpc/protocol.ts`.
  *

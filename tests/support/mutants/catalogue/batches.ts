@@ -52,6 +52,16 @@ export const BATCH_BUGS: readonly Mutant[] = [
     }],
   },
   {
+    id: "withdrawn-batch-runs-late",
+    hazard: "H147",
+    what: "the late copy of a withdrawn batch runs after its successors",
+    tests: ["tests/unit/machines/define/leader/batches_test.ts"],
+    patches: [{
+      find: `sequence >= (latest?.sequence ?? sequence)`,
+      replace: `true`,
+    }],
+  },
+  {
     id: "cut-call-stays-staged",
     hazard: "–",
     what: "the leader keeps the writes of a call that did not fit",

@@ -8,6 +8,7 @@ import {
   HandlerError,
   Table,
 } from "../../../../../mod.ts";
+import type { FakeFrame } from "../../../../support/host/fake_network.ts";
 import { addressOf, type World } from "../../../../support/host/world.ts";
 import { withTrio } from "../../../../support/machines/define/support.ts";
 
@@ -211,6 +212,29 @@ describe("calls that wait behind a batch", () => {
       await world.value(Promise.all([first, second]));
       assertEquals(await world.value(follower.queries.values()), upTo(21));
     }, { limits: { maxEntryBytes: 8_192 } }));
+
+  it("are not followed by the late copy of an aborted call (H147)", () =>
+    withTrio(newJournal, async ({ follower, leader, world }) => {
+      const { add } = follower.commands;
+      await world.value(follower.barrier());
+      const delayed: FakeFrame[] = [];
+      world.network.drop = (frame) =>
+        frame.to === addressOf(leader.id) && delayed.push(frame) > 0;
+      const aborter = new AbortController();
+      const first = settle(add({ value: 1 }, { signal: aborter.signal }));
+      await world.advance(1);
+      aborter.abort("aborted");
+      assertEquals(await world.value(first), ["aborted"]);
+      world.network.drop = () => false;
+      await world.value(add({ value: 2 }));
+      const { lastIndex } = leader.status();
+      for (const { envelopes, from, to } of delayed) {
+        world.network.inject(from, to, envelopes);
+      }
+      await world.advance(1);
+      assertEquals(leader.status().lastIndex, lastIndex + 1);
+      assertEquals(await world.value(leader.queries.values()), [2]);
+    }));
 });
 
 describe("the calls of one turn during a failover", () => {
