@@ -154,11 +154,14 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a late copy of a forgotten call runs again",
     tests: SIMULATED,
     patches: [{
-      find: `proposeAll(run, calls, once)`,
-      replace: `proposeAll(run, calls, typeof once !== "object" ? once : {
-        nonce: once.nonce,
-        afterIndex: Math.max(once.afterIndex, this.#access.core.commitIndex),
-      })`,
+      find: `{ once, order: hints?.order }`,
+      replace: `{
+        once: typeof once !== "object" ? once : {
+          nonce: once.nonce,
+          afterIndex: Math.max(once.afterIndex, this.#access.core.commitIndex),
+        },
+        order: hints?.order,
+      }`,
     }],
   },
   {
@@ -174,7 +177,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
       this.#reject(withOutcome(error, "notAppended"));
     }`,
     }, {
-      find: `this.#sentCount > 0 && isRaftError(thrown)`,
+      find: `this.#sentCount > 0 && isRaftError(error)`,
       replace: `false`,
     }],
   },
@@ -206,12 +209,12 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "the positions in a session depend on which calls a copy admits",
     tests: SIMULATED,
     patches: [{
-      find: `calls.map((call) => call?.caller === caller ? call : null)`,
-      replace: `calls.filter((call) => call?.caller === caller)`,
+      find: `prefix.map((call) => call?.caller === caller ? call : null)`,
+      replace: `prefix.filter((call) => call?.caller === caller)`,
     }, {
-      find: `proposals.set(caller, proposal);`,
-      replace: `proposals.set(caller, proposal);
-    at = calls.slice(0, at).filter((call) => call?.caller === caller).length;`,
+      find: `if (!proposal) return null;`,
+      replace: `if (!proposal) return null;
+    at = calls.slice(0, at).filter((it) => it?.caller === call.caller).length;`,
     }],
   },
   {
@@ -222,6 +225,10 @@ export const EDGE_BUGS: readonly Mutant[] = [
     patches: [{
       find: `\${consistency} \${headersKey}`,
       replace: `\${consistency}`,
+    }, {
+      find: `isCommand
+        ? headersKey`,
+      replace: `isCommand ? ""`,
     }],
   },
   {
@@ -325,8 +332,8 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a late copy of a keyed call runs after another has met a bug",
     tests: SIMULATED,
     patches: [{
-      find: `const { caller } = call;`,
-      replace: `const { caller } = call;
+      find: `if (!proposal) return null;`,
+      replace: `if (!proposal) return null;
     if (call.idempotencyKey !== undefined) {
       return run<Reply>({ type: "command", command: call }).then(describeOutcome);
     }`,
@@ -341,8 +348,8 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a retry fails with notAppended although its key has a result",
     tests: ["tests/integration/rpc/shared_requests_test.ts"],
     patches: [{
-      find: `isFinal ? error : withKeyOutcome(call.sent, error)`,
-      replace: `error`,
+      find: `call.reject(withKeyOutcome(call.sent, error))`,
+      replace: `call.reject(error)`,
     }],
   },
 ];

@@ -27,6 +27,7 @@ import { LINKS } from "./links.ts";
 import { LOGS } from "./logs.ts";
 import { MEMBERSHIP_MUTANTS } from "./membership.ts";
 import { MOVE_BUGS } from "./moves.ts";
+import { ORDER_BUGS } from "./order.ts";
 import { PAIR_BUGS } from "./pairs.ts";
 import { QUOTAS } from "./quotas.ts";
 import { RECOVERY_BUGS } from "./recovery.ts";
@@ -63,6 +64,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...ERASURE_BUGS,
   ...CALLS,
   ...BATCH_BUGS,
+  ...ORDER_BUGS,
   ...HOSTS,
   ...CATALOG_BUGS,
   ...PAIR_BUGS,
