@@ -56,12 +56,14 @@ export class CommandChecks {
   }
 }
 
-/** Checks that the successful calls of one run of a member keep their order. */
+/** Checks that the calls of one sender take effect in the order in which it made them. */
 export class CallOrder {
-  /** In the order of the calls, which can differ from that of their replies. */
+  /** In the order of the calls, which can differ from that of `add`. */
   readonly #commands: TrackedCommand[] = [];
 
-  acknowledged(command: TrackedCommand): void {
+  /** Ignores a command without an effect, such as one whose key was known. */
+  add(command: TrackedCommand): void {
+    if (!command.hasEffect) return;
     const at = this.#commands.findLastIndex(({ tag }) => tag < command.tag) + 1;
     command.assertFollows(this.#commands[at - 1]);
     this.#commands[at]?.assertFollows(command);
@@ -77,6 +79,8 @@ export class TrackedCommand {
   /** Set if the simulator has given the call a key. */
   readonly keyed: NamedCall | undefined;
   sentCount = 0;
+  /** Checks its effect, even if its caller has given up. A retry has no order. */
+  order: CallOrder | undefined;
   readonly #call: NamedCall;
   /** Number of attempts that have not failed with `notAppended`. */
   #possibleCount = 0;
@@ -88,6 +92,10 @@ export class TrackedCommand {
     this.tag = tag;
     this.keyed = idempotencyKey ? { ...call, idempotencyKey } : undefined;
     this.tagged = addTag(this.keyed ?? call, tag);
+  }
+
+  get hasEffect(): boolean {
+    return this.#effect !== undefined;
   }
 
   sent(): void {
@@ -109,6 +117,7 @@ export class TrackedCommand {
     }
     this.#effects.push(effect);
     this.#assertPossible();
+    if (this.sentCount === 1) this.order?.add(this);
   }
 
   /** Checks the result that a caller got, and returns the command's effect. */
@@ -139,7 +148,7 @@ export class TrackedCommand {
     if ((own.index - other.index || own.position - other.position) > 0) return;
     fail(
       "callOrder",
-      `The command ${this.#text} at index ${own.index} overtook ${earlier.#text} at index ${other.index}, an earlier call on the same member`,
+      `The command ${this.#text} at index ${own.index} overtook ${earlier.#text} at index ${other.index}, an earlier call of the same sender`,
     );
   }
 

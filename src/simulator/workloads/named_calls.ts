@@ -85,6 +85,7 @@ export class CommandCaller {
     const startedIn = member.core?.term ?? 0;
     const startedAt = now();
     command.sent();
+    if (isBatched) command.order = this.#orderOf(handle);
     const reply = await this.#connections.call(
       member,
       "propose",
@@ -102,9 +103,6 @@ export class CommandCaller {
         marks.hit("commandAcknowledgedWhileStopping");
       }
       const value = command.acknowledged(member.id, reply.value);
-      if (isBatched && command.sentCount === 1) {
-        this.#checkOrder(handle, command);
-      }
       return { ...reply, value };
     }
     const { error, outcome } = reply;
@@ -126,10 +124,10 @@ export class CommandCaller {
     return reply;
   }
 
-  #checkOrder(handle: GroupHandle, command: TrackedCommand): void {
+  #orderOf(handle: GroupHandle): CallOrder {
     const order = this.#orders.get(handle) ?? new CallOrder();
     this.#orders.set(handle, order);
-    order.acknowledged(command);
+    return order;
   }
 
   /**

@@ -388,8 +388,13 @@ export const REMOTE_MARKS = [
   "remoteAuthorizeFailedBesideAdmitted",
   "remotePlaceholderSent",
   "remoteCutAndResent",
-  "remoteOmittedAndResent",
   "remotePreparedByQuery",
+  // The order of commands.
+  "remoteChained",
+  "remoteHeld",
+  "remoteReturnedAfterBrokenChain",
+  "remoteTruncated",
+  "remoteLateCopyCanceled",
   // Keys.
   "remoteKeyResent",
   "remoteKeyArrivedAfterBug",

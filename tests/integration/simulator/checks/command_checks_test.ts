@@ -21,9 +21,17 @@ describe("CallOrder", () => {
     early.applied({ ...EFFECT, position: 1 });
     for (const [first, second] of [[early, late], [late, early]] as const) {
       const order = new CallOrder();
-      order.acknowledged(first);
-      assertThrows(() => order.acknowledged(second), Violation, "overtook");
+      order.add(first);
+      assertThrows(() => order.add(second), Violation, "overtook");
     }
+  });
+
+  it("reports a late effect that nobody waits for", () => {
+    const [early, late] = [sendCommand(0), sendCommand(1)];
+    early.order = late.order = new CallOrder();
+    late.applied(EFFECT);
+    const effect = { ...EFFECT, index: 6 };
+    assertThrows(() => early.applied(effect), Violation, "overtook");
   });
 });
 

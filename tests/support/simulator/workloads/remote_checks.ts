@@ -14,10 +14,11 @@ import type {
 } from "../../../../src/contracts/named_calls.ts";
 import type { LogIndex, MemberId } from "../../../../src/core/types.ts";
 import { fail } from "../../../../src/simulator/base/violation.ts";
-import type {
-  Applied,
-  CommandChecks,
-  TrackedCommand,
+import {
+  type Applied,
+  CallOrder,
+  type CommandChecks,
+  type TrackedCommand,
 } from "../../../../src/simulator/checks/command_checks.ts";
 import {
   splitReply,
@@ -28,9 +29,12 @@ import {
   describeData,
 } from "../../../../src/util/describe_data.ts";
 import { isSame } from "../../../../src/util/is_same.ts";
+import { getOrAdd } from "../../../../src/util/maps.ts";
 
 export const USER_HEADER = "user";
 export const USERS: readonly string[] = ["ada", "bob", "guest"];
+/** Only her acknowledged commands are ordered, and only within each identity. */
+const MIXED_USER = "ada";
 
 /** What the leader has made of a call, and the entry that says so. */
 interface Decision {
@@ -44,12 +48,14 @@ interface Decision {
  */
 export function identify(user: string, name: string): string | undefined {
   if (user === "guest" && ["transfer", "statement"].includes(name)) return;
-  return name === "capture" || name === "note" ? `clerk of ${user}` : user;
+  const isClerk = user === MIXED_USER && ["capture", "note"].includes(name);
+  return isClerk ? `clerk of ${user}` : user;
 }
 
 export class RemoteChecks {
   readonly #commands: CommandChecks;
   readonly #byTag = new Map<unknown, RemoteCommand>();
+  readonly #orders = new Map<string | undefined, CallOrder>();
 
   constructor(commands: CommandChecks) {
     this.#commands = commands;
@@ -65,7 +71,12 @@ export class RemoteChecks {
   ): RemoteCommand {
     const caller = identify(user, call.name);
     const tracked = this.#commands.track({ ...call, caller }, key);
-    const command = new RemoteCommand(tracked, earlier);
+    const order = getOrAdd(this.#orders, caller, () => new CallOrder());
+    const isMixed = user === MIXED_USER;
+    if (!isMixed) tracked.order = order;
+    const command = new RemoteCommand(tracked, earlier, () => {
+      if (isMixed) order.add(tracked);
+    });
     this.#byTag.set(tracked.tag, command);
     return command;
   }
@@ -97,14 +108,24 @@ export class RemoteCommand {
   wasCut = false;
   readonly #tracked: TrackedCommand;
   readonly #earlier: RemoteCommand | undefined;
+  readonly #onAcknowledged: () => void;
   #decision: Decision | undefined;
 
-  constructor(tracked: TrackedCommand, earlier: RemoteCommand | undefined) {
+  constructor(
+    tracked: TrackedCommand,
+    earlier: RemoteCommand | undefined,
+    onAcknowledged: () => void,
+  ) {
+    this.#onAcknowledged = onAcknowledged;
     this.tagged = tracked.tagged;
     this.#tracked = tracked;
     this.#earlier = earlier;
     // This allows one effect, with or without a key.
     tracked.sent();
+  }
+
+  get isDecided(): boolean {
+    return this.#decision !== undefined;
   }
 
   get hasMetBug(): boolean {
@@ -138,6 +159,7 @@ export class RemoteCommand {
   acknowledged(by: MemberId, reply: Reply): LogIndex {
     const { index, outcome } = this.#decision ??
       this.#fail(`has not run, but member ${by} has acknowledged it`);
+    this.#onAcknowledged();
     if (isSame(redact(reply), redact(outcome))) return index;
     const [found, wanted] = describeBoth(reply, outcome);
     this.#fail(`got ${wanted} at index ${index}, but its caller got ${found}`);

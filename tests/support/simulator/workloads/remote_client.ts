@@ -28,6 +28,7 @@ import { sleep } from "../../../../src/util/timers.ts";
 import type { BankMark, RemoteMark } from "../marks.ts";
 import type { CardHistory } from "./card_checks.ts";
 import { BALANCER, HttpNetwork, toUrl } from "./http_network.ts";
+import { LaneProgress } from "./lane_progress.ts";
 import { type LiveMethods, LiveReader } from "./live_readers.ts";
 import {
   checkAnswer,
@@ -41,6 +42,10 @@ import { RemoteTraffic } from "./remote_traffic.ts";
 
 const MAX_THINK_MS = 2_000;
 const BURST_SIZES = [1, 1, 2, 4, 8];
+/** Limits the time between two calls of a burst. Most calls share a turn. */
+const MAX_GAPS_MS = [0, 0, 4, 20];
+/** Limits the time of asynchronous `headers`. Later commands overtake the slowest. */
+const MAX_HEADERS_MS = [1, 1, 10, 10, 10, 300];
 /** More calls would only make an outage costly to simulate. */
 const MAX_PENDING = 6;
 const TIMEOUTS_MS = [100, 2_000, 10_000, 10_000];
@@ -53,7 +58,7 @@ const MAX_KEYED_CALLS = 3;
 /** The client waits a little for the response that explains a timeout. */
 const GRACE_MS = 1_000;
 
-/** Only calls that agree in these share a request. */
+/** Calls that differ in these need separate requests. */
 interface Sender {
   readonly user: string;
   readonly timeoutMs: number;
@@ -99,14 +104,25 @@ export function startRemoteClient(
     jitterMs: 0,
     roundsDown: false,
   });
+  const progress = new LaneProgress(clock);
   const isBalanced = random.chance(0.5);
   let currentUser = random.pick(USERS);
+  const hasAsyncHeaders = random.chance(0.4);
+  let headersMs = 0;
   const client = createHttpClient({
     addresses: isBalanced ? [BALANCER] : group.members.map(toUrl),
     clock,
-    fetch: network.fetch,
-    headers: () => ({ [USER_HEADER]: currentUser }),
-    sharing: random.pick(["task", "task", "microtask"] as const),
+    fetch: (url, init) =>
+      progress.sent(
+        new Headers(init.headers).get(USER_HEADER),
+        network.fetch(url, init),
+      ),
+    headers() {
+      const headers = { [USER_HEADER]: currentUser };
+      if (!hasAsyncHeaders) return headers;
+      return sleep(headersMs, { clock }).then(() => headers);
+    },
+    sharing: random.pick(["task", "task", "microtask", "none"] as const),
   });
 
   const drawSignal = () => {
@@ -131,6 +147,7 @@ export function startRemoteClient(
     }
     const [own, deadline] = [drawSignal(), clock.now() + timeoutMs];
     currentUser = user;
+    headersMs = random.below(Math.min(timeoutMs, random.pick(MAX_HEADERS_MS)));
     try {
       const outcome = method(input, { signal: own, timeoutMs, ...key });
       return await toReply(outcome) as Reply;
@@ -149,6 +166,7 @@ export function startRemoteClient(
   /** Returns true if the caller has learned the outcome. */
   const attempt = async (command: RemoteCommand, sender: Sender) => {
     const minIndex = locals.seenIndex;
+    const settled = progress.started(sender.user);
     try {
       const reply = await send(client.commands, command.tagged, sender);
       if (reply === undefined) return false;
@@ -163,6 +181,8 @@ export function startRemoteClient(
       marks.hit(isUnknown ? "remoteOutcomeUnknown" : "remoteNotAppended");
       if (!isUnknown) command.notAppended(error);
       return !isUnknown;
+    } finally {
+      settled();
     }
   };
 
@@ -195,10 +215,10 @@ export function startRemoteClient(
   });
 
   let pendingCount = 0;
-  /** Makes several calls in one turn, without waiting for the earlier ones. */
-  const burst = () => {
+  /** Makes several calls, without waiting for the earlier ones. */
+  const burst = async () => {
     if (pendingCount >= MAX_PENDING) return;
-    const common = drawSender();
+    const [common, maxGapMs] = [drawSender(), random.pick(MAX_GAPS_MS)];
     for (let left = random.pick(BURST_SIZES); left > 0; left--) {
       const number = group.requestCount++;
       const operation = workload.next(random, number, []);
@@ -208,6 +228,8 @@ export function startRemoteClient(
         : read(operation.query as NamedCall, sender, number);
       pendingCount++;
       void done.catch(report).then(() => pendingCount--);
+      if (maxGapMs > 0) await sleep(random.below(maxGapMs), { clock });
+      if (signal.aborted) return;
     }
   };
 
@@ -223,11 +245,11 @@ export function startRemoteClient(
     }
   };
 
-  const repeat = async (work: () => void | Promise<void>) => {
+  const repeat = async (work: () => Promise<void>) => {
     for (;;) {
       await sleep(random.below(MAX_THINK_MS), { clock });
       if (signal.aborted) return;
-      await work()?.catch(report);
+      await work().catch(report);
     }
   };
   for (const work of [burst, follow]) void repeat(work);

@@ -7,6 +7,7 @@
 import { decodeResponse } from "../../../../src/codec/client_cbor.ts";
 import type { LogIndex } from "../../../../src/core/types.ts";
 import type {
+  Order,
   RequestBody,
   ResponseBody,
   Result,
@@ -33,8 +34,10 @@ export class RemoteTraffic {
   readonly #marks: MarkCounter<RemoteMark>;
   /** The attempts of each write by its nonce, oldest first. */
   readonly #attempts = new Map<string, Attempt[]>();
-  /** The nonce and position of each command that a member omitted from its batch. */
-  readonly #omitted = new Set<string>();
+  /** The nonces of the writes that have reached a member. */
+  readonly #arrived = new Set<string>();
+  /** The nonces of the writes that a later one has canceled. */
+  readonly #canceled = new Set<string>();
   /** Set if the client has its latest index from a query. */
   #queriedIndex: LogIndex | undefined;
 
@@ -45,13 +48,16 @@ export class RemoteTraffic {
 
   /** Reports a request with commands or queries. */
   sent(
-    { calls, once, type }: RequestBody,
+    { calls, hints, once, type }: RequestBody,
     signal: Attempt["signal"],
   ): ObservedAttempt {
     const isQuery = type === "query";
     const attempt = { signal, hasEnded: false };
     let commands: RemoteCommand[] = [];
     let earlier: Attempt[] = [];
+    const order: Partial<Order> = hints?.order ?? {};
+    /** True if it has reached a member before its predecessor did. */
+    let isEarly = false;
     if (typeof once === "object") {
       commands = calls.flatMap((it) => this.#checks.find(it?.input) ?? []);
       earlier = this.#attempts.get(once.nonce) ?? [];
@@ -66,6 +72,12 @@ export class RemoteTraffic {
     }
     return {
       arrived: () => {
+        if (typeof once !== "object") return;
+        this.#arrived.add(once.nonce);
+        isEarly = order.after !== undefined && !this.#arrived.has(order.after);
+        const isCanceled = this.#canceled.has(once.nonce) &&
+          !commands.some((it) => it.isDecided);
+        if (isCanceled) this.#marks.hit("remoteLateCopyCanceled");
         if (commands.some((it) => it.tagged.idempotencyKey && it.hasMetBug)) {
           this.#marks.hit("remoteKeyArrivedAfterBug");
         }
@@ -79,7 +91,7 @@ export class RemoteTraffic {
         this.#queriedIndex = isQuery ? index : undefined;
         this.#countRefusals(results);
         if (once === "prepare") return;
-        if (once !== undefined) this.#countOmitted(once.nonce, results);
+        if (once !== undefined) this.#countOrder(order, results, isEarly);
         if (earlier.some(isOpen)) this.#marks.hit("remoteHedgeWon");
         const identities = new Set(
           commands.flatMap((it) => it.tagged.caller ?? []),
@@ -103,14 +115,23 @@ export class RemoteTraffic {
     command.wasCut = false;
   }
 
-  #countOmitted(nonce: string, results: readonly (Result | null)[]): void {
-    results.forEach((result, at) => {
-      const key = `${nonce} ${at}`;
-      if (result?.error?.code === "unreachable") this.#omitted.add(key);
-      else if (result && !result.error && this.#omitted.delete(key)) {
-        this.#marks.hit("remoteOmittedAndResent");
-      }
-    });
+  /** For a response with the outcome of a write's batch. */
+  #countOrder(
+    { after, cancels = [] }: Partial<Order>,
+    results: readonly (Result | null)[],
+    isEarly: boolean,
+  ): void {
+    const marks = this.#marks;
+    for (const { nonce } of cancels) this.#canceled.add(nonce);
+    const hasRun = results.some((it) => it && !it.error);
+    if (hasRun && results.some((it) => it?.error?.code === "unreachable")) {
+      marks.hit("remoteTruncated");
+    }
+    if (after === undefined) return;
+    if (hasRun) marks.hit(isEarly ? "remoteHeld" : "remoteChained");
+    if (results.every((it) => it === null)) {
+      marks.hit("remoteReturnedAfterBrokenChain");
+    }
   }
 
   /** For a response that has served at least one call. */
