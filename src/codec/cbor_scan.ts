@@ -112,10 +112,14 @@ export function hasTooManyItems(bytes: Uint8Array): boolean {
 const WEIGHTS = [0.25, 0.25, 4, 0.5, 1, 1, 2, 0.25];
 
 /**
- * Estimates the work of decoding or encoding CBOR that Balsa has written, in the
- * steps of a `WorkBudget`.
+ * Measures CBOR that Balsa has written. `values` counts as `SizeMeter` would, and
+ * `weight` estimates the work of decoding or encoding, in the steps of a
+ * `WorkBudget`.
  */
-export function weighCbor(bytes: Uint8Array): number {
+export function measureCbor(
+  bytes: Uint8Array,
+): { values: number; weight: number } {
+  let values = 0;
   let weight = bytes.length / 128;
   let tag = 0;
   for (let at = 0; at < bytes.length;) {
@@ -125,33 +129,22 @@ export function weighCbor(bytes: Uint8Array): number {
     const value = width === 1 ? head & 31 : argument(bytes, at, width);
     at += major === 2 || major === 3 ? width + value : width;
     weight += WEIGHTS[major] ?? 0;
+    if (major !== 6) values++;
+    // The names of properties are not values, unlike the keys of a `Map`.
+    if (major === 5 && tag !== TAG_OF.map) values -= value;
     // Bigints and malformed text are converted byte by byte.
     if (major === 2 && tag > 0) {
       weight += value / (tag === RAW_TEXT_TAG ? 32 : 2);
+      if (tag !== RAW_TEXT_TAG) values += value >> 1;
     }
     tag = major === 6 ? value : 0;
   }
-  return weight;
+  return { values, weight };
 }
 
-/** Counts the values in CBOR that Balsa has encoded, as `SizeMeter` would. */
-export function countValues(bytes: Uint8Array): number {
-  let count = 0;
-  let tag = 0;
-  for (let at = 0; at < bytes.length;) {
-    const head = bytes[at] ?? 0;
-    const major = head >> 5;
-    const width = headBytes(head) || 1;
-    const value = width === 1 ? head & 31 : argument(bytes, at, width);
-    at += major === 2 || major === 3 ? width + value : width;
-    if (major !== 6) count++;
-    // The names of properties are not values, unlike the keys of a `Map`.
-    if (major === 5 && tag !== TAG_OF.map) count -= value;
-    const isBigint = major === 2 && tag > 0 && tag !== RAW_TEXT_TAG;
-    if (isBigint) count += value >> 1;
-    tag = major === 6 ? value : 0;
-  }
-  return count;
+/** Returns the `weight` of {@linkcode measureCbor}. */
+export function weighCbor(bytes: Uint8Array): number {
+  return measureCbor(bytes).weight;
 }
 
 /**

@@ -181,6 +181,11 @@ describe("A page of large rows", () => {
     assert.equal(leader.check(), undefined);
     work = (rows) => rows.page();
     assert.equal((leader.ask("read") as Result).next, 11);
+    assert.equal((leader.call("run") as Result).next, 5);
+    // Reading a converted row does not write it.
+    work = (rows) => void rows.page();
+    leader.call("run");
+    assert(leader.log.at(-1)!.length < 1_000);
   });
 
   it("wakes a live query for the row that did not fit, but for no later one", () => {

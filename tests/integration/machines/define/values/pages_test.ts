@@ -6,7 +6,7 @@ import fc from "fast-check";
 import * as z from "zod";
 import { defineMachine, type Page, Table } from "../../../../../mod.ts";
 import { decodeOwnCbor, encodeCbor } from "../../../../../src/codec/cbor.ts";
-import { countValues } from "../../../../../src/codec/cbor_scan.ts";
+import { measureCbor } from "../../../../../src/codec/cbor_scan.ts";
 import { SizeMeter } from "../../../../../src/codec/value_size.ts";
 import { unwrapReply } from "../../../../../src/contracts/named_calls.ts";
 import { property } from "../../../../support/core/properties/property.ts";
@@ -296,7 +296,8 @@ describe("A page", () => {
         meter.add(value);
         // A bigint's digits are rounded differently.
         const bigints = inspect(value, { depth: null }).match(/\dn\b/g) ?? [];
-        const error = Math.abs(countValues(encodeCbor(value)) - meter.values);
+        const { values } = measureCbor(encodeCbor(value));
+        const error = Math.abs(values - meter.values);
         assert(error <= bigints.length, `off by ${error}`);
       }),
       500,
