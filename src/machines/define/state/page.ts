@@ -12,7 +12,7 @@ import {
   type Path,
 } from "../../../codec/cbor_writer.ts";
 import { usageError } from "../store/usage_errors.ts";
-import type { TableKey } from "../store/keys.ts";
+import type { EncodedEntry } from "../store/records.ts";
 import { INSPECT } from "./inspect.ts";
 
 /** The result of `page` on a table or an index. */
@@ -28,12 +28,6 @@ export interface Page<Key, Row, After = Key> {
    */
   next?: After;
 }
-
-/**
- * A key, the CBOR of its row, which the store never overwrites, and the number of
- * values in the row.
- */
-export type EncodedEntry = [key: TableKey, row: Uint8Array, values: number];
 
 class LazyEntries implements LazyProperty {
   readonly key = "entries";

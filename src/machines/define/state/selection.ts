@@ -20,7 +20,7 @@ import {
 } from "../store/keys.ts";
 import { usageError, withSummary } from "../store/usage_errors.ts";
 import type { BoundTypes, BoundUse, StoredKeys } from "./bound_types.ts";
-import type { Page } from "./page.ts";
+import { createLazyPage, type Page } from "./page.ts";
 import { invalidPosition } from "./position.ts";
 import type { Rows } from "./transaction.ts";
 
@@ -174,9 +174,14 @@ export class Selection {
       );
     }
     const rows = this.#rows();
-    const { add, finish } = rows.openPage();
+    const { add, encoded, entries } = rows.openPage();
     const last = this.#fillPage(rows, add);
-    const page = finish() as Page<Key, Row, After>;
+    const page =
+      (encoded.length > 0 ? createLazyPage(encoded) : { entries }) as Page<
+        Key,
+        Row,
+        After
+      >;
     if (last !== undefined) page.next = toAfter(last);
     return page;
   }

@@ -5,6 +5,7 @@
  * @module
  */
 import type { RecordTree, Written } from "../../tree/record_tree.ts";
+import type { TableKey } from "./keys.ts";
 
 /** A stored or staged record. */
 export interface StoreRow {
@@ -12,6 +13,12 @@ export interface StoreRow {
   readonly revision: number;
   readonly value: Uint8Array;
 }
+
+/**
+ * A key, the CBOR of its row, which the store never overwrites, and the number of
+ * values in the row.
+ */
+export type EncodedEntry = [key: TableKey, row: Uint8Array, values: number];
 
 /** The table and the sort key of a row. */
 export type RowId = { readonly table: string; readonly key: string };

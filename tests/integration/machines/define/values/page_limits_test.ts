@@ -12,6 +12,7 @@ import {
   SEED,
 } from "../../../../support/core/properties/property.ts";
 import { Leader } from "../../../../support/machines/define/support.ts";
+import { present } from "../../../../support/present.ts";
 
 type Row = { rank: number; body: unknown; seen?: boolean };
 type Entry = [key: number, row: Row];
@@ -185,7 +186,7 @@ describe("A page of large rows", () => {
     // Reading a converted row does not write it.
     work = (rows) => void rows.page();
     leader.call("run");
-    assert(leader.log.at(-1)!.length < 1_000);
+    assert(present(leader.log.at(-1)).length < 1_000);
   });
 
   it("wakes a live query for the row that did not fit, but for no later one", () => {
