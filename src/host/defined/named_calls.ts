@@ -6,7 +6,6 @@
  */
 import * as z from "zod/mini";
 import { decodeOwnCbor, encodeCbor } from "../../codec/cbor.ts";
-import { deepCopy } from "../../codec/deep_copy.ts";
 import { type CallShape, checkOptions } from "../../codec/options.ts";
 import { checkInput, MAX_VALUE_BYTES } from "../../codec/value_size.ts";
 import { isRaftError } from "../../contracts/errors.ts";
@@ -91,6 +90,8 @@ const LIVE_OPTIONS: CallShape<LiveOptions> = {
   caller: z.unknown(),
 };
 
+const IMMUTABLE_TYPES = new Set(["boolean", "number", "string", "undefined"]);
+
 /**
  * Each method proposes through a session, so that it takes effect only once.
  */
@@ -116,10 +117,7 @@ export function bindQueries<Q>(
   return bindMethods(
     names?.queries,
     async (call, given?: NamedQueryOptions) => {
-      // The query runs later, when its caller may have reused the input.
-      if (typeof call.input === "object") {
-        call = { ...call, input: checkInput(call, MAX_VALUE_BYTES, deepCopy) };
-      }
+      call = copyQuery(call);
       if (!isObject(given) || !("caller" in given)) {
         return unwrapReply(await group.read(call, given));
       }
@@ -163,11 +161,19 @@ export function bindLive<Q>(
   return bindMethods(names?.queries, (call, options: LiveOptions = {}) => {
     checkOptions(`Cannot call ${call.name}`, options, LIVE_OPTIONS);
     checkTextOption(call, options, "caller");
-    const copy = (input: unknown) => decodeOwnCbor(encodeCbor(input));
-    const input = checkInput(call, MAX_VALUE_BYTES, copy);
-    const own = { ...call, input, caller: options.caller };
+    const own = { ...copyQuery(call), caller: options.caller };
     return reiterable((signal) => results(own, signal), options.signal);
   }) as never;
+}
+
+/**
+ * A query runs later, when its caller may have reused the input. The copy goes
+ * through CBOR, so that a member refuses what a client could not send.
+ */
+function copyQuery(call: NamedCall): NamedCall {
+  if (IMMUTABLE_TYPES.has(typeof call.input)) return call;
+  const copy = (input: unknown) => decodeOwnCbor(encodeCbor(input));
+  return { ...call, input: checkInput(call, MAX_VALUE_BYTES, copy) };
 }
 
 /** Creates one method per name, each delegating to `send`. */

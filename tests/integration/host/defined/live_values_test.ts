@@ -1,6 +1,6 @@
 /** Tests that a live query yields what the same query would return now. */
 import { describe, it } from "node:test";
-import { assertEquals, assertThrows } from "@std/assert";
+import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { defineMachine, RaftError } from "@balsa/raft";
 import { startTestCluster } from "@balsa/raft/testing";
 import * as z from "zod";
@@ -50,11 +50,11 @@ describe("A live query", () => {
     assertEquals(results, ["ada 2 eve"]);
   });
 
-  it("refuses an input that it cannot copy, unlike an ordinary query", async () => {
+  it("refuses an input that it cannot copy, like an ordinary query", async () => {
     await using cluster = await start();
     const { live, queries } = await cluster.leader();
     const url = new URL("https://example.com");
-    assertEquals(await queries.host(url), "example.com");
+    await assertRejects(() => queries.host(url), RaftError, "instance of URL");
     let huge: unknown = 0;
     for (let depth = 0; depth < 60; depth++) huge = [huge, huge];
     const codes = [url, huge as URL].map((input) =>
