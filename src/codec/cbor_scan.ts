@@ -213,13 +213,13 @@ function isWideInteger(bytes: Uint8Array, at: number): boolean {
 }
 
 /** Returns the length of an item head, or 0 for an unsupported form. */
-function headBytes(head: number): number {
+export function headBytes(head: number): number {
   const low = head & 31;
   if (low < 24) return 1;
   return low > 27 ? 0 : 1 + (1 << (low - 24));
 }
 
-function argument(bytes: Uint8Array, at: number, width: number): number {
+export function argument(bytes: Uint8Array, at: number, width: number): number {
   let value = 0;
   for (let i = at + 1; i < at + width; i++) {
     value = value * 256 + (bytes[i] ?? 0);
@@ -227,6 +227,6 @@ function argument(bytes: Uint8Array, at: number, width: number): number {
   return value;
 }
 
-function fail(what: string, at: number): never {
+export function fail(what: string, at: number): never {
   throw new Error(`Cannot decode CBOR: ${what}, at byte ${at}`);
 }

@@ -11,18 +11,18 @@ import { isInstance, prototypeOf } from "../util/realm.ts";
 /** Maximum nesting of arrays and objects, including the outermost one. */
 export const MAX_DEPTH = 256;
 
-const UINT = 0x00;
-const NEGATIVE = 0x20;
-const BYTES = 0x40;
-const TEXT = 0x60;
-const ARRAY = 0x80;
-const MAP = 0xa0;
-const TAG = 0xc0;
-const FALSE = 0xf4;
+export const UINT = 0x00;
+export const NEGATIVE = 0x20;
+export const BYTES = 0x40;
+export const TEXT = 0x60;
+export const ARRAY = 0x80;
+export const MAP = 0xa0;
+export const TAG = 0xc0;
+export const FALSE = 0xf4;
 const TRUE = 0xf5;
 const NULL = 0xf6;
-const UNDEFINED = 0xf7;
-const FLOAT64 = 0xfb;
+export const UNDEFINED = 0xf7;
+export const FLOAT64 = 0xfb;
 const TWO_POW_32 = 0x1_0000_0000;
 const MAX_HEAD_BYTES = 9;
 
@@ -54,7 +54,7 @@ export const LONG_BIGINT_TAG = 0x62_616d;
 /** Private tag for an object without a prototype, as from `Object.groupBy`. */
 export const NULL_PROTOTYPE_TAG = 0x62_616e;
 
-const MAX_STANDARD_BIGINT_BYTES = 64;
+export const MAX_STANDARD_BIGINT_BYTES = 64;
 
 /** For ASCII text below this length, a loop is faster than `TextEncoder`. */
 const SHORT_TEXT = 24;

@@ -12,17 +12,14 @@
 import { fromBase64, toBase64 } from "../util/bytes.ts";
 import { isInstance, isPlainObject } from "../util/realm.ts";
 import { MAX_DEPTH, tooDeepError } from "./cbor_writer.ts";
+import { KeyBudget } from "./key_budget.ts";
 
 const TAG = /^\$+(?:date|bigint|bytes|map|set|number|undefined)$/;
 /** Requires a time zone, so that all members read the same instant. */
 const DATE = /^[+-]?\d{4,6}-\d\d-\d\d(?:T[\d:.]{5,18}(?:Z|[+-]\d\d:\d\d))?$/;
 /** Parsing a bigint takes more than linear time. */
-const INPUT_LIMITS = {
-  depth: MAX_DEPTH,
-  bigint: /^-?\d{1,10000}$/,
-  keys: Infinity,
-};
-type Limits = typeof INPUT_LIMITS;
+const INPUT_LIMITS = { depth: MAX_DEPTH, bigint: /^-?\d{1,10000}$/ };
+type Limits = typeof INPUT_LIMITS & { readonly keys?: KeyBudget };
 const NUMBER = /^(?:NaN|-?Infinity|-0)$/;
 
 /**
@@ -76,21 +73,16 @@ function convert(value: unknown, recurse: typeof toJson): unknown {
 /**
  * Takes a result of `JSON.parse`, which may be untrusted.
  *
- * @param maxKeys All `Set`s and `Map`s together may cost as much as one of this size.
- * Keys with colliding hashes take quadratic time, and hashes are predictable.
+ * @param maxKeys See {@linkcode KeyBudget}.
  * @throws {Error} For a malformed tag, the key `__proto__`, or deep nesting.
  */
 export function fromJson(json: unknown, maxKeys = Infinity): unknown {
-  return revive(json, 0, { ...INPUT_LIMITS, keys: maxKeys });
+  return revive(json, 0, { ...INPUT_LIMITS, keys: new KeyBudget(maxKeys) });
 }
 
 /** Reads whatever {@linkcode toJson} wrote, without the limits on input. */
 export function fromOwnJson(json: unknown): unknown {
-  return revive(json, 0, {
-    depth: Infinity,
-    bigint: /^-?\d+$/,
-    keys: Infinity,
-  });
+  return revive(json, 0, { depth: Infinity, bigint: /^-?\d+$/ });
 }
 
 function revive(json: unknown, depth: number, limits: Limits): unknown {
@@ -116,14 +108,7 @@ function revive(json: unknown, depth: number, limits: Limits): unknown {
 function parseTag(tag: string, content: unknown, limits: Limits): unknown {
   if (tag === "$undefined") return undefined;
   if (Array.isArray(content)) {
-    if (content.length > limits.keys) {
-      throw new RangeError(
-        `Found a ${tag} of ${content.length} items, expected at most ${
-          Math.floor(limits.keys)
-        }. Send an array instead`,
-      );
-    }
-    limits.keys = Math.sqrt(limits.keys ** 2 - content.length ** 2);
+    limits.keys?.spend(tag, content.length);
     if (tag === "$set") return new Set(content);
     const isPair = (item: unknown) => Array.isArray(item) && item.length === 2;
     if (tag === "$map" && content.every(isPair)) return new Map(content);

@@ -12,6 +12,7 @@ import { findChangedNumber } from "../codec/json_numbers.ts";
 import { MAX_INPUT_VALUES } from "../codec/value_size.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import { UNCONVERTIBLE } from "../contracts/state_machine.ts";
+import { joinBytes } from "../util/bytes.ts";
 import type { TimerClock } from "../util/clock.ts";
 import { formatBytes } from "../util/format_bytes.ts";
 import { sleep, within } from "../util/timers.ts";
@@ -98,6 +99,13 @@ export class BodyReader {
       }
     });
     return text;
+  }
+
+  /** @throws {RaftError} Like {@linkcode read}. */
+  async bytes(request: Request, maxBytes: number): Promise<Uint8Array> {
+    const chunks: Uint8Array[] = [];
+    await this.read(request, maxBytes, (chunk) => chunks.push(chunk));
+    return chunks.length === 1 ? chunks[0] as Uint8Array : joinBytes(chunks);
   }
 
   /** @throws {RaftError} If the body is too large, too slow or cut short. */

@@ -5,6 +5,7 @@
  * @module
  */
 import { KEY_HEADER } from "../codec/idempotency_key.ts";
+import { toJson } from "../codec/json.ts";
 import { unshare } from "../codec/unshare.ts";
 import { checkSize } from "../codec/value_size.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
@@ -19,12 +20,13 @@ import {
 import type { BodyReader } from "../http/body_reader.ts";
 import type { HostAccess } from "../host/access.ts";
 import { captureContext } from "../util/async_context.ts";
+import { isInstance } from "../util/realm.ts";
 import { runWatched } from "../util/running_call.ts";
 import { type CallDecision, digestJson } from "./admitted_calls.ts";
 import { describeError, type Fields, invalid, reviveInput } from "./bodies.ts";
 import { AuthorizeProgress, PendingDecisions } from "./pending_decisions.ts";
 import {
-  MAX_SHARED_LENGTH,
+  MAX_SHARED_CBOR_BYTES,
   type Result,
   type SentCall,
   TIMEOUT_MS,
@@ -108,7 +110,7 @@ type WatchFields = Partial<Omit<Fields, "type">> & { type: "watch" };
 
 export const WATCH = "$watch";
 /** A longer request is not streamed, because `LargeBodies` would stop counting it. */
-const MAX_STREAMABLE_LENGTH = 2 * MAX_SHARED_LENGTH;
+const MAX_STREAMABLE_LENGTH = MAX_SHARED_CBOR_BYTES;
 
 /** The client retries a call for which `authorize` has thrown. */
 const NOT_AUTHORIZED: Result = {
@@ -142,7 +144,7 @@ export class CallAuthorizer {
   /**
    * Starts `authorize` for the calls of a request.
    *
-   * @param length The length of the request body, in characters.
+   * @param length The length of the request body, in characters or bytes.
    * @param thrown Receives the exceptions of `authorize`.
    */
   async admitAll(
@@ -166,7 +168,7 @@ export class CallAuthorizer {
     });
     let hasCaller = false;
     const start = (at: number): Promise<CallDecision> => {
-      const call = calls[at] as SentCall;
+      const call = calls[at] as SentCall<unknown>;
       const startedAt = clock.now();
       const caller = this.#admit(routed, fields, call);
       const decide = (isAnswer: boolean) => {
@@ -220,7 +222,7 @@ export class CallAuthorizer {
   async #toAdmission(
     { request, target }: RoutedRequest,
     fields: Fields,
-    { idempotencyKey, input: json, name }: SentCall,
+    { idempotencyKey, input: sent, name }: SentCall<unknown>,
     authorized: Promise<string>,
   ): Promise<CallDecision> {
     try {
@@ -228,10 +230,10 @@ export class CallAuthorizer {
       const member = await target.open(fields.timeoutMs);
       if (fields.consistency !== "stale") checkStarted(member);
       return await this.#host.budget.run(() => {
-        if (json !== undefined && !this.#exposed.get(name)?.schema) {
+        if (sent !== undefined && !this.#exposed.get(name)?.schema) {
           throw invalidInput(name, new TypeError(TAKES_NO_INPUT));
         }
-        return { name, input: reviveInput(json), caller, idempotencyKey };
+        return { name, input: reviveInput(sent), caller, idempotencyKey };
       });
     } catch (error) {
       if (!isRaftError(error)) throw error;
@@ -247,7 +249,7 @@ export class CallAuthorizer {
   async #admit(
     { request, target: { group } }: RoutedRequest,
     { isSingle, type: asked }: Fields | WatchFields,
-    { input: json, name }: SentCall,
+    { input: sent, name }: SentCall<unknown>,
   ): Promise<string> {
     const type = asked === "live" ? "query" : asked;
     const exposed = this.#exposed.get(name);
@@ -269,13 +271,13 @@ export class CallAuthorizer {
       type,
       name,
       streamId: asked === "live" || asked === "watch"
-        ? identifyStream(name, json, group)
+        ? identifyStream(name, sent, group)
         : undefined,
       get input() {
         if (schema === undefined) return undefined;
         return parsed ??= runWatched(
           `the input schema of ${name}`,
-          () => previewInput(name, schema, json),
+          () => previewInput(name, schema, sent),
         );
       },
     });
@@ -292,13 +294,14 @@ export class CallAuthorizer {
   }
 }
 
-function identifyStream(name: string, json: unknown, group?: string): string {
+function identifyStream(name: string, sent: unknown, group?: string): string {
   try {
     // `JSON.stringify` is slow for deep nesting, and may overflow the stack.
-    checkSize(json, Infinity);
+    checkSize(sent, Infinity);
   } catch {
     throw invalid("the input is nested too deeply");
   }
+  const json = isInstance(sent, Uint8Array) ? toJson(sent) : sent;
   return digestJson(group === undefined ? [name, json] : [name, json, group]);
 }
 
@@ -306,8 +309,8 @@ function identifyStream(name: string, json: unknown, group?: string): string {
  * Parses a copy of the input for `authorize`. The leader parses the original,
  * so that no transform is applied twice.
  */
-function previewInput(name: string, schema: object, json: unknown): unknown {
-  const input = reviveInput(json);
+function previewInput(name: string, schema: object, sent: unknown): unknown {
+  const input = reviveInput(sent);
   try {
     return unshare(toParser(schema as Schema<unknown>)(input));
   } catch (error) {

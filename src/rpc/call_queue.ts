@@ -43,10 +43,11 @@ export class CallQueue {
   #maxCalls = MAX_SHARED_CALLS;
 
   constructor(context: Omit<RequestContext, "onResponse">) {
-    const { http: { clock, sharing }, sessions, type } = context;
+    const { http: { clock, sharing }, oldMembers, sessions, type } = context;
     this.#context = { ...context, onResponse: this.#responded.bind(this) };
     this.#lanes = type === "query" ? undefined : new CommandLanes({
       clock,
+      oldMembers,
       sessions,
       canJoin: sharing === "task",
       split: (calls) => splitCalls(calls, this.#maxCalls),

@@ -160,6 +160,7 @@ function checkPlatform(): void {
       .throwIfAborted,
     "crypto.getRandomValues": globalThis.crypto?.getRandomValues,
     Request: globalThis.Request,
+    "String.isWellFormed": String.prototype.isWellFormed,
     TextDecoder: globalThis.TextDecoder,
   };
   for (const [name, api] of Object.entries(apis)) {

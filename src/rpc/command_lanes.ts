@@ -13,6 +13,7 @@ import { uniqueInteger } from "../util/random.ts";
 import { noop } from "../util/tasks.ts";
 import { within } from "../util/timers.ts";
 import type { SessionSource } from "./client_calls.ts";
+import type { OldMembers } from "./old_members.ts";
 import {
   MAX_CANCELS,
   type Order,
@@ -29,6 +30,7 @@ import {
 /** What a lane needs of its client. */
 export interface LaneContext {
   readonly clock: Clock;
+  readonly oldMembers: OldMembers;
   readonly sessions: SessionSource;
   /** True if a call may join a request that other calls have begun. */
   readonly canJoin: boolean;
@@ -46,6 +48,8 @@ interface LaneEntry {
   /** Set once the request is sent. */
   place?: LanePlace;
   wake: () => void;
+  /** Called once the requests before it have ended. */
+  onFirst?: () => void;
 }
 
 /** A request that has failed or was aborted, but that may still reach a member. */
@@ -149,6 +153,7 @@ class Lane {
     const removed = this.#entries.splice(at, count, ...added);
     if (removed.includes(this.#newest as LaneEntry)) this.#newest = undefined;
     for (const entry of added) void this.#run(entry);
+    this.#entries[0]?.onFirst?.();
     if (this.#entries.length === 0) this.#onIdle();
     else this.#findNext()?.wake();
   }
@@ -157,6 +162,7 @@ class Lane {
   #findNext(): LaneEntry | undefined {
     const entries = this.#entries;
     if (!entries[0]?.place) return entries[0];
+    if (this.#context.oldMembers.hasMetLately) return;
     const at = this.#newest ? entries.indexOf(this.#newest) + 1 : Infinity;
     const next = entries[at];
     if (next === undefined || next.place || at >= this.#window) return;
@@ -207,7 +213,10 @@ class Lane {
       after: isFirst ? undefined : this.#newest?.place?.nonce,
       cancels: cancels.length > 0 ? cancels : undefined,
     };
-    entry.place = { nonce: sessions.newName(), order };
+    const untilFirst = isFirst
+      ? undefined
+      : new Promise<void>((resolve) => entry.onFirst = resolve);
+    entry.place = { nonce: sessions.newName(), order, untilFirst };
     this.#newest = entry;
     this.#findNext()?.wake();
     this.#finish(entry, order, await send(calls, entry.place));

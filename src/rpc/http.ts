@@ -117,15 +117,17 @@ export function request(
   url: string,
   given: HeaderRecord,
   signal: AbortSignal,
-  body?: string,
+  body?: string | Uint8Array,
 ): Promise<Response> {
   const headers = { ...given };
   // A redirect would turn a POST into a GET, or carry credentials elsewhere.
   const init: RequestInit = { headers, redirect: "manual", signal };
   if (body !== undefined) {
-    headers["content-type"] = "application/json";
+    headers["content-type"] = typeof body === "string"
+      ? "application/json"
+      : CBOR_TYPE;
     init.method = "POST";
-    init.body = body;
+    init.body = body as BodyInit;
   }
   try {
     return Promise.resolve(fetch(url, init));

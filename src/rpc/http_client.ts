@@ -4,9 +4,7 @@
  * @module
  */
 import * as z from "zod/mini";
-import { toJson } from "../codec/json.ts";
 import { abortSignal, checkOptions } from "../codec/options.ts";
-import { checkSize } from "../codec/value_size.ts";
 import {
   type NamedCall,
   type Reply,
@@ -21,9 +19,9 @@ import type {
 import type { FeedItem, ReadOptions, WatchOptions } from "../host/options.ts";
 import { reiterable, unlessAborted } from "../util/aborts.ts";
 import { captureContext } from "../util/async_context.ts";
+import { encodeCommand, encodeQuery } from "./call_encoding.ts";
 import { CallQueue } from "./call_queue.ts";
 import {
-  copyInput,
   type RemoteCommandOptions,
   SessionSource,
   toCommand,
@@ -33,12 +31,8 @@ import { HeaderOrder } from "./header_order.ts";
 import { type HttpContext, readHeaders } from "./http.ts";
 import { follow } from "./http_feed.ts";
 import { LiveClient } from "./http_live.ts";
-import {
-  isBuiltInName,
-  MAX_BODY_BYTES,
-  type SentCall,
-  TIMEOUT_MS,
-} from "./protocol.ts";
+import { OldMembers } from "./old_members.ts";
+import { isBuiltInName, TIMEOUT_MS } from "./protocol.ts";
 import type { RequestContext } from "./shared_request.ts";
 
 /**
@@ -86,8 +80,9 @@ const WATCH_OPTIONS = { after: z.string(), signal: abortSignal() };
 export function createHttpClient<C, Q, E>(http: HttpContext): Client<C, Q, E> {
   const failover = new Failover(http.addresses, http.clock);
   const sessions = new SessionSource(http.clock);
+  const oldMembers = new OldMembers(http.clock);
   const createCaller = (type: RequestContext["type"]) => {
-    const queue = new CallQueue({ type, http, failover, sessions });
+    const queue = new CallQueue({ type, http, failover, oldMembers, sessions });
     const order = type === "command" && typeof http.headers === "function"
       ? new HeaderOrder(http.clock)
       : undefined;
@@ -97,7 +92,7 @@ export function createHttpClient<C, Q, E>(http: HttpContext): Client<C, Q, E> {
   };
   const command = createCaller("command");
   const query = createCaller("query");
-  const live = new LiveClient(http);
+  const live = new LiveClient({ ...http, oldMembers });
   return {
     commands: proxyMethods(async (call, options: RemoteCommandOptions = {}) =>
       unwrapReply(await command(toCommand(call, options), options))
@@ -108,7 +103,7 @@ export function createHttpClient<C, Q, E>(http: HttpContext): Client<C, Q, E> {
     }),
     live: proxyMethods((call, options: LiveOptions = {}) => {
       checkOptions(`Cannot call ${call.name}`, options, EVENT_OPTIONS);
-      const sent = copyInput(() => copyCall(call));
+      const sent = encodeQuery(call);
       return reiterable((signal) => live.follow(sent, signal), options.signal);
     }) as never,
     watch(options = {}) {
@@ -131,8 +126,7 @@ async function enqueue(
 ): Promise<Reply> {
   const isCommand = type === "command";
   const deadline = http.clock.now() + timeoutMs;
-  const outcome = isCommand ? "notAppended" : undefined;
-  const sent = copyInput(() => copyCall(call), outcome);
+  const { length, sent } = isCommand ? encodeCommand(call) : encodeQuery(call);
   signal?.throwIfAborted();
   // A `headers` function must run here, in the caller's asynchronous context.
   const reading = readHeaders(http, signal, timeoutMs).then((headers) => (
@@ -142,7 +136,7 @@ async function enqueue(
   const replied = new Promise<Reply>((resolve, reject) =>
     queue.add({
       sent,
-      length: JSON.stringify(sent).length,
+      length,
       headers,
       consistency,
       deadline,
@@ -157,11 +151,6 @@ async function enqueue(
     })
   );
   return await (signal ? unlessAborted(replied, signal) : replied);
-}
-
-function copyCall(call: NamedCall): SentCall {
-  checkSize(call, MAX_BODY_BYTES);
-  return toJson(call) as SentCall;
 }
 
 /** The client knows the names only as types, so almost any name is a method. */

@@ -20,6 +20,7 @@ import { joinSignals, unlessAborted } from "../util/aborts.ts";
 import { runDetached } from "../util/async_context.ts";
 import { noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
+import type { EncodedCall } from "./call_encoding.ts";
 import { backoffMs, type Failover } from "./failover.ts";
 import {
   type HeaderRecord,
@@ -28,6 +29,7 @@ import {
   readHeaders,
 } from "./http.ts";
 import { createStreamFailover, openStream } from "./http_stream.ts";
+import type { OldMembers } from "./old_members.ts";
 import {
   type LiveMessage,
   MAX_SHARED_CALLS,
@@ -44,6 +46,10 @@ import {
   type Turn,
   untilVisible,
 } from "./stream_turns.ts";
+
+interface LiveContext extends HttpContext {
+  readonly oldMembers: OldMembers;
+}
 
 /**
  * One iteration over a live query. It holds only the newest result, however
@@ -81,17 +87,21 @@ const MAX_WAIT_MS = 500;
 
 /** The live queries of a client. */
 export class LiveClient {
-  readonly #http: HttpContext;
+  readonly #http: LiveContext;
   /** The connections that further queries can join, with their headers as JSON. */
   readonly #shared = new Map<SharedStream, string>();
   #failover: Failover | undefined;
 
-  constructor(http: HttpContext) {
+  constructor(http: LiveContext) {
     this.#http = http;
   }
 
-  async *follow(call: SentCall, signal: AbortSignal): AsyncIterable<unknown> {
-    const length = JSON.stringify(call).length + SEEN_LENGTH;
+  async *follow(
+    encoded: EncodedCall,
+    signal: AbortSignal,
+  ): AsyncIterable<unknown> {
+    const { sent: call } = encoded;
+    const length = encoded.length + SEEN_LENGTH;
     if (length > MAX_SHARED_LENGTH) {
       throw new RaftError(
         "tooLarge",
@@ -155,7 +165,7 @@ export class LiveClient {
 
 /** Serves queries with equal headers, until it fails or is due for renewal. */
 class SharedStream {
-  readonly #http: HttpContext;
+  readonly #http: LiveContext;
   readonly #failover: Failover;
   readonly #headers: HeaderRecord;
   readonly #queries = new Map<
@@ -173,7 +183,7 @@ class SharedStream {
   #isLate = false;
   #onChange = noop;
 
-  constructor(http: HttpContext, failover: Failover, headers: HeaderRecord) {
+  constructor(http: LiveContext, failover: Failover, headers: HeaderRecord) {
     this.#http = http;
     this.#failover = failover;
     this.#headers = headers;
@@ -244,8 +254,9 @@ class SharedStream {
     // series of new queries could starve the earlier ones.
     this.#onChange = () => unanswered.size === 0 && outdated.abort();
     const calls = sent.map(({ call, digest }) => ({ ...call, seen: digest }));
+    const body = { type: "live", calls, hints: { isExact: true } } as const;
     const messages = openStream(this.#http, this.#failover, {
-      body: JSON.stringify({ type: "live", calls, hints: { isExact: true } }),
+      post: (address, send) => this.#http.oldMembers.post(address, body, send),
       headers: () => Promise.resolve(this.#headers),
       deadline: clock.now() + TIMEOUT_MS,
       signal,

@@ -4,6 +4,7 @@
  * @module
  */
 import { createParser, type EventSourceMessage } from "eventsource-parser";
+import { isRaftError, type RaftError } from "../contracts/errors.ts";
 import { joinSignals } from "../util/aborts.ts";
 import { isLocalError, LocalError } from "../util/fetch_errors.ts";
 import { noop } from "../util/tasks.ts";
@@ -21,6 +22,7 @@ import {
   request,
   toFailure,
 } from "./http.ts";
+import type { SendBody } from "./old_members.ts";
 import { PING_MS, ROUTE } from "./protocol.ts";
 import type { Turn } from "./stream_turns.ts";
 
@@ -30,7 +32,11 @@ type StreamConnection = AsyncGenerator<EventSourceMessage, Failure | undefined>;
 export interface StreamRequest {
   /** A query string. */
   readonly search?: string;
-  readonly body?: string;
+  /** Sends the request with a body. Without it, the request is a GET. */
+  readonly post?: (
+    address: string,
+    send: SendBody,
+  ) => Promise<Response | RaftError>;
   readonly headers: () => Promise<HeaderRecord>;
   /** When the first message must have arrived. */
   readonly deadline: number;
@@ -86,7 +92,7 @@ export async function* openStream(
 async function* listen(
   context: HttpContext,
   { address, signal: superseded }: Attempt,
-  { body, headers, search = "", signal: ended, turn }: StreamRequest,
+  { headers, post, search = "", signal: ended, turn }: StreamRequest,
 ): StreamConnection {
   const closing = new AbortController();
   const { release, signal } = joinSignals(closing.signal, superseded, ended);
@@ -106,9 +112,10 @@ async function* listen(
     signal.throwIfAborted();
     const url = address + ROUTE + search;
     const { fetch = context.fetch } = turn;
-    const response = await withTimeout(
-      request({ fetch }, url, given, signal, body),
-    );
+    const send = (body?: string | Uint8Array) =>
+      request({ fetch }, url, given, signal, body);
+    const response = await withTimeout(post?.(address, send) ?? send());
+    if (isRaftError(response)) return { error: response };
     const type = response.headers.get("content-type");
     const isStream = type?.startsWith("text/event-stream");
     const fail = (text: string) =>

@@ -61,7 +61,7 @@ export class LargeBodies {
    *
    * @throws {RaftError} `overloaded`
    */
-  holdRequest({ length }: string): () => void {
+  holdRequest({ length }: string | Uint8Array): () => void {
     const bytes = length > SMALL_BYTES ? length : 0;
     if (bytes > 0 && this.#requestBytes >= MAX_HELD_BYTES) throw overloaded();
     this.#requestBytes += bytes;

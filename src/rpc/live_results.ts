@@ -25,7 +25,7 @@ export const READER_QUERIES = 10;
 const READER_LENGTH = 4_000;
 const PING = "event: ping\ndata: null\n\n";
 
-interface LiveRequest extends RequestBody {
+interface LiveRequest extends RequestBody<unknown> {
   readonly first: DecidedCalls;
   /** The queries that join the stream later. */
   readonly pending: PendingDecisions;

@@ -37,7 +37,7 @@ export class OrderGate {
   }
 
   /** Returns nothing unless the request is part of a lane. */
-  enter({ hints, once }: RequestBody): GateTicket | undefined {
+  enter({ hints, once }: RequestBody<unknown>): GateTicket | undefined {
     if (hints?.order === undefined || typeof once !== "object") return;
     const { nonce } = once;
     let pass = noop;

@@ -25,7 +25,7 @@ export interface DecidedCalls {
 interface DecisionOptions {
   readonly clock: Clock;
   readonly progress: AuthorizeProgress;
-  readonly calls: readonly (SentCall | null)[];
+  readonly calls: readonly (SentCall<unknown> | null)[];
   /** After this time, the undecided calls fail. */
   readonly timeoutMs: number;
   /** False if the response must have all results at once. */

@@ -13,6 +13,7 @@ import { createHttpClient } from "../../../src/rpc/http_client.ts";
 import { systemClock } from "../../../src/util/clock.ts";
 import golden from "../../support/golden/rpc_v1.json" with { type: "json" };
 import { present } from "../../support/present.ts";
+import { refuseCbor } from "../../support/rpc/requests.ts";
 
 const CBOR = "application/cbor";
 const EVENTS = "text/event-stream";
@@ -148,6 +149,7 @@ describe("Version 1 of the remote protocol", () => {
     it(`lets the client call a member of ${release}`, async () => {
       const requests: unknown[] = [];
       await makeCalls((path, init) => {
+        if (init.body instanceof Uint8Array) return refuseCbor();
         const { body, status, type } =
           present(golden.client[requests.length]).response;
         const accept = new Headers(init.headers).get("accept");

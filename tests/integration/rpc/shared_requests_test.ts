@@ -10,7 +10,7 @@ import { seededRandom } from "../../../src/util/random.ts";
 import { scaled } from "../../support/effort.ts";
 import { present } from "../../support/present.ts";
 import { OPTIONS } from "../../support/rpc/machine.ts";
-import { typeOf } from "../../support/rpc/requests.ts";
+import { bodyOf, typeOf } from "../../support/rpc/requests.ts";
 import { failure, test, URLS, type World } from "../../support/rpc/world.ts";
 import { sleep } from "../../support/waiting.ts";
 
@@ -193,7 +193,7 @@ describe("The calls of a turn", () => {
         let uploadCount = 0;
         const { greet } = world.sharing({
           fetch(url, init) {
-            if (`${init.body}`.includes(name)) uploadCount++;
+            if (JSON.stringify(bodyOf(init)).includes(name)) uploadCount++;
             return world.fetch(url, init);
           },
         }).commands;
@@ -255,7 +255,7 @@ describe("The calls of a turn", () => {
       const { commands, queries } = sharing({
         async fetch(url, init) {
           const response = await fetch(url, init);
-          const { calls, type } = JSON.parse(`${init.body}`);
+          const { calls, type } = bodyOf(init);
           if (type === "query" && calls.length > 1) {
             longest = Math.max(longest, (await response.clone().text()).length);
           }

@@ -16,6 +16,8 @@ import {
   type World,
 } from "../../support/rpc/world.ts";
 import { sleep } from "../../support/waiting.ts";
+import { decodeOwnCbor, encodeCbor } from "../../../src/codec/cbor.ts";
+import { bodyOf } from "../../support/rpc/requests.ts";
 
 type Client = ReturnType<World["sharing"]>;
 
@@ -34,9 +36,9 @@ function serve({ apps, members }: World, given: RpcOptions["authorize"]): void {
 
 /** A member that ignores the order serves commands in parts, like queries. */
 function withoutOrder(init: RequestInit): RequestInit {
-  const body = JSON.parse(`${init.body}`);
+  const body = Object(decodeOwnCbor(init.body as Uint8Array));
   delete body.hints.order;
-  return { ...init, body: JSON.stringify(body) };
+  return { ...init, body: encodeCbor(body) as BodyInit };
 }
 
 const KINDS: Record<string, (client: Client, ms: number) => Promise<unknown>> =
@@ -143,7 +145,8 @@ describe("A call whose authorization is slow", () => {
     });
     const { add, pad } = world.sharing({
       async fetch(url, init) {
-        const isFirst = count === 0 && `${init.body}`.includes('"add"');
+        const isFirst = count === 0 &&
+          bodyOf(init).calls.some((call) => call?.name === "add");
         if (isFirst) await world.fetch(url, init);
         return await world.fetch(url, init);
       },

@@ -10,6 +10,7 @@ import {
   type World,
 } from "../../support/rpc/world.ts";
 import { sleep, until } from "../../support/waiting.ts";
+import { isWrite } from "../../support/rpc/requests.ts";
 
 const ADD = { name: "add", input: 1 };
 const FIRST = URLS.slice(0, 1);
@@ -78,7 +79,7 @@ describe("A member that has not been ready yet", () => {
     const { commands } = world.client({
       async fetch(url, init) {
         const response = await world.fetch(url, init);
-        if (!response.ok || !`${init.body}`.includes("nonce")) return response;
+        if (!response.ok || !isWrite(init)) return response;
         await restartAlone(world);
         throw new Error("The connection was reset");
       },

@@ -658,6 +658,7 @@ describe("A program", () => {
     assertEquals(loaded.filter((name) => !shared.test(name)).sort(), [
       "src/host/calls/call_options.ts",
       "src/host/writes/proposal_errors.ts",
+      "src/rpc/call_encoding.ts",
       "src/rpc/call_queue.ts",
       "src/rpc/client.ts",
       "src/rpc/client_calls.ts",
@@ -669,6 +670,7 @@ describe("A program", () => {
       "src/rpc/http_feed.ts",
       "src/rpc/http_live.ts",
       "src/rpc/http_stream.ts",
+      "src/rpc/old_members.ts",
       "src/rpc/protocol.ts",
       "src/rpc/shared_request.ts",
       "src/rpc/stream_pools.ts",

@@ -18,7 +18,7 @@ import { scaled } from "../../support/effort.ts";
 import { ManualClock } from "../../support/host/manual_clock.ts";
 import { present } from "../../support/present.ts";
 import type { newCounter } from "../../support/rpc/machine.ts";
-import { typeOf } from "../../support/rpc/requests.ts";
+import { bodyOf, bytesOf, typeOf } from "../../support/rpc/requests.ts";
 
 interface Exchange {
   readonly init: RequestInit;
@@ -79,7 +79,7 @@ class World {
         this.asked.push({ member, at: this.clock.now(), signal });
         return present(this.members[member])({
           init,
-          timeoutMs: JSON.parse(`${init.body ?? "{}"}`).timeoutMs,
+          timeoutMs: Number(init.body && bodyOf(init).timeoutMs),
           wait: (ms) => sleep(ms, { clock: this.clock, signal }),
           serve: (bytes, rate) => this.#serve(init, signal, bytes, rate),
         });
@@ -107,7 +107,7 @@ class World {
       });
     }
     const value = "x".repeat(bytes);
-    const results = JSON.parse(`${init.body}`).calls.map(() => ({ value }));
+    const results = bodyOf(init).calls.map(() => ({ value }));
     const body = { isLeader: false, index: 1, indexMs: 60_000, results };
     const headers = { "content-type": CBOR_TYPE };
     let rest = new Uint8Array(encodeCbor(body));
@@ -243,7 +243,7 @@ describe("Choosing a member", () => {
 
   it("lets a slow upload finish", async () => {
     const slow: Member = ({ init, serve, wait }) =>
-      wait(`${init.body}`.length / 50).then(() => serve());
+      wait(bytesOf(init).length / 50).then(() => serve());
     const world = new World([slow, slow, slow]);
     const { greet } = world.client.commands;
     const call = greet("x".repeat(1_000_000), { timeoutMs: 41_000 });

@@ -14,6 +14,7 @@ import { untilAborted } from "../../../../src/util/aborts.ts";
 import { Callers } from "../../../support/callers.ts";
 import { Journal } from "../../../support/host/machines.ts";
 import { until } from "../../../support/waiting.ts";
+import { bodyOf } from "../../../support/rpc/requests.ts";
 
 const LEVELS = ["linearizable", "lease", "stale"] as const;
 
@@ -225,7 +226,7 @@ describe("The asynchronous context", () => {
       connect<typeof newSpy>(url, {
         headers,
         fetch(url, init) {
-          const [{ input }] = JSON.parse(`${init.body}`).calls;
+          const input = bodyOf(init).calls[0]?.input;
           callers.see("customFetch", input);
           callers.see("headers", new Headers(init.headers).get("user"));
           return serve(url, init);
@@ -234,9 +235,9 @@ describe("The asynchronous context", () => {
     ];
     const { fetch } = globalThis;
     Reflect.set(globalThis, "fetch", (url: string, init: RequestInit) => {
-      const { calls, type } = JSON.parse(`${init.body}`);
+      const { calls, type } = bodyOf(init);
       if (type === "live" || calls.length > 1) callers.see("sharedFetch");
-      else callers.see("singleFetch", calls[0].input);
+      else callers.see("singleFetch", calls[0]?.input);
       return serve(url, init);
     });
     try {

@@ -42,7 +42,9 @@ for (const framing of FRAMINGS) {
       fetch: (url, init) =>
         fetch(url, {
           ...init,
-          ...typeof init?.body === "string" ? framed(framing, init.body) : {},
+          ...init.body
+            ? framed(framing, init.body as Uint8Array<ArrayBuffer>)
+            : {},
         }),
     });
 

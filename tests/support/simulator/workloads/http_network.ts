@@ -11,7 +11,7 @@
 import type { MemberId } from "../../../../src/core/types.ts";
 import type { AnyGroup } from "../../../../src/host/raft_group.ts";
 import type { FeedPipe } from "../../../../src/rpc/feeds.ts";
-import { CBOR_TYPE, type RequestBody } from "../../../../src/rpc/protocol.ts";
+import { CBOR_TYPE } from "../../../../src/rpc/protocol.ts";
 import { RpcServer } from "../../../../src/rpc/server.ts";
 import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import type { SimRandom } from "../../../../src/simulator/base/prng.ts";
@@ -24,6 +24,7 @@ import type { RemoteMark } from "../marks.ts";
 import { CARD_QUERIES } from "./cards.ts";
 import { identify, USER_HEADER } from "./remote_checks.ts";
 import type { RemoteTraffic } from "./remote_traffic.ts";
+import { bodyOf, bytesOf } from "../../rpc/requests.ts";
 
 export const BALANCER = "http://balancer";
 /** Probability of each kind of fault, per request, response, call or chunk. */
@@ -62,9 +63,7 @@ export class HttpNetwork {
   readonly fetch = (url: string, init: RequestInit): Promise<Response> =>
     new Promise((resolve, reject) => {
       const { time, world } = this.#group;
-      const body: RequestBody | undefined = init.body
-        ? JSON.parse(`${init.body}`)
-        : undefined;
+      const body = init.body ? bodyOf(init) : undefined;
       const isLive = body?.type === "live";
       const attempt = body && !isLive
         ? this.#traffic.sent(body, init.signal)
@@ -183,7 +182,7 @@ export class HttpNetwork {
     }
     const headers = sized(
       init.headers,
-      new TextEncoder().encode(`${init.body}`),
+      bytesOf(init),
     );
     return await server.call(new Request(url, { ...init, headers }), pipe);
   }

@@ -48,7 +48,7 @@ export class RemoteTraffic {
 
   /** Reports a request with commands or queries. */
   sent(
-    { calls, hints, once, type }: RequestBody,
+    { calls, hints, once, type }: RequestBody<unknown>,
     signal: Attempt["signal"],
   ): ObservedAttempt {
     const isQuery = type === "query";

@@ -20,6 +20,7 @@ import { openPipe, sized } from "../../workloads/http_network.ts";
 import type { Server } from "../deployment.ts";
 import { newShop, type Shop } from "./machines.ts";
 import type { Site, World } from "./site.ts";
+import { bytesOf, isWrite } from "../../../rpc/requests.ts";
 
 type Source = Pick<ClientFor<typeof newShop>, "live" | "watch">;
 const KINDS = ["live query", "feed"] as const;
@@ -125,7 +126,7 @@ export class Streams {
       clock,
       fetch: async (url, init) => {
         // A proxy may repeat a request without the client's knowledge.
-        if (`${init.body}`.includes('"nonce"') && this.#random.chance(0.2)) {
+        if (isWrite(init) && this.#random.chance(0.2)) {
           await this.#fetch(site, url, init);
           await this.#world.pause(this.#random, 2_900);
         }
@@ -200,7 +201,7 @@ export class Streams {
       }
       const headers = sized(
         init.headers,
-        new TextEncoder().encode(`${init.body}`),
+        bytesOf(init),
       );
       return await server.call(
         new Request(url, { ...init, headers }),

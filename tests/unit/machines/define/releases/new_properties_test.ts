@@ -14,6 +14,7 @@ import { startTestCluster } from "../../../../../src/testing/mod.ts";
 import { seededRandom } from "../../../../../src/util/random.ts";
 import { assertCode } from "../../../../support/machines/define/support.ts";
 import { present } from "../../../../support/present.ts";
+import { isWrite } from "../../../../support/rpc/requests.ts";
 
 type Input = z.ZodType<unknown, unknown>;
 
@@ -101,7 +102,7 @@ describe("a call with a new property", () => {
         // The old member is down until the upgraded one has seen the command.
         const isOld = url.startsWith("http://old");
         if (isOld && !hasSent) throw new TypeError("Connection refused");
-        hasSent ||= !`${init.body}`.includes("prepare");
+        hasSent ||= isWrite(init);
         return await present(apps[Number(isOld)]).request(url, init);
       },
     });

@@ -1,0 +1,56 @@
+/**
+ * Encodes the input of a call once, when the call is made. So retries are
+ * identical, and an input is kept or refused as on a member.
+ *
+ * @module
+ */
+import { encodeRequest } from "../codec/client_cbor.ts";
+import { DEFAULT_RULES, type ValueRules } from "../codec/cbor_writer.ts";
+import { toCommandError } from "../codec/command_errors.ts";
+import { toExactJson } from "../codec/json.ts";
+import { findLoss } from "../codec/value_loss.ts";
+import {
+  checkInput,
+  checkSize,
+  MAX_INPUT_VALUES,
+} from "../codec/value_size.ts";
+import type { NamedCall } from "../contracts/named_calls.ts";
+import {
+  MAX_BODY_BYTES,
+  MAX_SHARED_CBOR_BYTES,
+  type SentCall,
+} from "./protocol.ts";
+
+export interface EncodedCall {
+  readonly sent: SentCall;
+  /** Counts toward `MAX_SHARED_LENGTH`. For a large call, it is the size in bytes. */
+  readonly length: number;
+}
+
+const LOSSLESS: ValueRules = { ...DEFAULT_RULES, findFault: findLoss };
+/** Where the input of a command is in a log entry. */
+const INPUT_PATH = [0, "input"];
+
+/** @throws {RaftError} `invalidCommand` or `tooLarge` */
+export function encodeCommand(call: NamedCall): EncodedCall {
+  try {
+    checkSize(call.input, MAX_BODY_BYTES, MAX_INPUT_VALUES);
+    return withInput(call, encodeRequest(call.input, LOSSLESS, INPUT_PATH));
+  } catch (cause) {
+    throw toCommandError(cause);
+  }
+}
+
+/** @throws {RaftError} `invalidCommand` or `tooLarge` */
+export function encodeQuery(call: NamedCall): EncodedCall {
+  const input = checkInput(call, MAX_BODY_BYTES, encodeRequest) as Uint8Array;
+  return withInput(call, input);
+}
+
+function withInput(call: NamedCall, input: Uint8Array): EncodedCall {
+  const sent = { ...call, input: call.input === undefined ? undefined : input };
+  const length = input.length > MAX_SHARED_CBOR_BYTES
+    ? input.length
+    : JSON.stringify(toExactJson(call)).length;
+  return { sent, length };
+}
