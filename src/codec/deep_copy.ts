@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { copyBytes } from "../util/bytes.ts";
 import { isInstance, isPlainObject } from "../util/realm.ts";
 
 /** The spare arrays take at most 0.5 MiB together. */
@@ -36,9 +37,7 @@ export function withBorrowedCopy(
  */
 export function deepCopy(
   value: unknown,
-  // Unlike `copyBytes`, this leaves a `Buffer` a `Buffer`.
-  mapBytes = (bytes: Uint8Array): Uint8Array =>
-    Uint8Array.prototype.slice.call(bytes),
+  mapBytes = copyBytes,
   mapInstance = (instance: object): object => instance,
 ): unknown {
   if (typeof value !== "object" || value === null) return value;

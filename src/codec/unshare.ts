@@ -6,6 +6,7 @@
  * @module
  */
 import { isInstance, prototypeOf } from "../util/realm.ts";
+import { isBuffer } from "./value_loss.ts";
 
 const TYPED_ARRAY = Object.getPrototypeOf(Uint8Array.prototype);
 
@@ -49,9 +50,9 @@ function createCopy(value: object): object {
     case ArrayBuffer.prototype:
       return (value as ArrayBuffer).slice(0);
   }
-  const isBinary = ArrayBuffer.isView(value) &&
-    (Object.getPrototypeOf(prototype) === TYPED_ARRAY ||
-      value.constructor.name === "Buffer");
+  const isBinary = isBuffer(value) ||
+    ArrayBuffer.isView(value) &&
+      Object.getPrototypeOf(prototype) === TYPED_ARRAY;
   // The `slice` of a `Buffer` does not copy.
   return isBinary ? TYPED_ARRAY.slice.call(value) : value;
 }

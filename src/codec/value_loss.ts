@@ -25,10 +25,11 @@ let isEqual: IsEqual | undefined;
 
 /**
  * Describes an object that the encoder accepts, but whose copy would differ
- * under `deepStrictEqual`. Does not look at the objects inside it.
+ * under `deepStrictEqual`. Does not look at the objects inside it. A `Buffer`
+ * counts as the `Uint8Array` that it becomes.
  */
 export function findLoss(value: object): string | undefined {
-  const prototype: unknown = prototypeOf(value);
+  const prototype = isBuffer(value) ? Uint8Array.prototype : prototypeOf(value);
   const brand = BRANDS.get(prototype);
   if (brand === undefined) {
     return isInstance(value, Uint8Array)
@@ -41,6 +42,20 @@ export function findLoss(value: object): string | undefined {
   return hasExtraProperties(value)
     ? `an instance of ${brand.slice(8, -1)} with extra properties`
     : undefined;
+}
+
+/** Recognizes a `Buffer` of any realm or polyfill, but not of a subclass. */
+export function isBuffer(value: object): boolean {
+  return ArrayBuffer.isView(value) && value.constructor?.name === "Buffer";
+}
+
+/** The value must have been encoded, which bounds it and rules out cycles. */
+export function containsBuffer(value: unknown): boolean {
+  if (typeof value !== "object" || value === null) return false;
+  if (ArrayBuffer.isView(value)) return isBuffer(value);
+  if (Array.isArray(value)) return value.some(containsBuffer);
+  const isCollection = isInstance(value, Map) || isInstance(value, Set);
+  return containsBuffer(isCollection ? [...value] : Object.values(value));
 }
 
 /** Ignores the items of an array. */

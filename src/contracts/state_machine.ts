@@ -109,8 +109,9 @@ export interface SnapshotSource {
  * 4. `restore` replaces the whole state. Nothing of the old state remains.
  * 5. Commands and results are plain data: `null`, `undefined`, booleans,
  *    numbers, bigints, text, dates, `Uint8Array`s, and arrays, `Map`s, `Set`s
- *    and plain objects of these. The machine and the callers get them unchanged.
- *    A command with any other value, such as a `Buffer`, is refused with
+ *    and plain objects of these. The machine and the callers get them unchanged,
+ *    except that a `Buffer` in a command becomes a `Uint8Array`.
+ *    A command with any other value, such as a `URL`, is refused with
  *    `invalidCommand` before it enters the log. If a result cannot be
  *    encoded, the group does not store the result. If a session later retries
  *    the command, the group refuses the retried command. Later commands must

@@ -63,7 +63,7 @@ import {
   type SessionRef,
   sessionToTuple,
 } from "./session_ref.ts";
-import { findLoss } from "../codec/value_loss.ts";
+import { containsBuffer, findLoss, isBuffer } from "../codec/value_loss.ts";
 import {
   checkSize,
   MAX_VALUE_BYTES,
@@ -103,11 +103,17 @@ const LOG_SLABS: SlabSizes = {
   maxShared: 4 * 1024,
 };
 
-/**
- * `apply` gets the decoded command under the type of the schema's output, so a
- * `Buffer` must not arrive as a `Uint8Array`.
- */
+/** `apply` gets the decoded command under the type of the schema's output. */
 const LOSSLESS: ValueRules = { ...DEFAULT_RULES, findFault: findLoss };
+
+/** A schema may pass a `Buffer` through, but must not promise one to `apply`. */
+const NO_BUFFERS: ValueRules = {
+  ...DEFAULT_RULES,
+  findFault: (value) =>
+    isBuffer(value)
+      ? "a Buffer that the schema creates (return new Uint8Array(bytes))"
+      : undefined,
+};
 
 export class CommandCodec<C> {
   readonly #parse: (input: unknown) => C;
@@ -151,6 +157,10 @@ export class CommandCodec<C> {
       // Only the built-in machines share bytes, and they expect no subclass.
       const rules = this.#isSharing ? DEFAULT_RULES : LOSSLESS;
       data = this.#encoded.copy(encodeCborBorrowed([checked], Infinity, rules));
+      if (!this.#isSharing && containsBuffer(checked)) {
+        const reparsed = this.#parse(deepCopy(checked));
+        encodeCborBorrowed([reparsed], Infinity, NO_BUFFERS);
+      }
     } catch (cause) {
       throw toCommandError(cause);
     }

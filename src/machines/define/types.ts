@@ -15,6 +15,7 @@ import type {
   StateMachine,
 } from "../../contracts/state_machine.ts";
 import type { Term } from "../../core/types.ts";
+import type { WithAnyBytes } from "../../contracts/byte_types.ts";
 import type { ReadonlyTable, Table } from "./state/table.ts";
 
 /**
@@ -174,7 +175,7 @@ export interface CommandContext<Inputs = unknown, Event = never> {
    */
   readonly caller: string | undefined;
   /** Adds an event to the change feed of every member, if the command commits. */
-  emit(event: Event): void;
+  emit(event: WithAnyBytes<Event>): void;
   /**
    * Schedules a command or a task to run after `delayMs` milliseconds, and returns the
    * timer's id. The timer is part of the state, so it survives failovers and
@@ -187,7 +188,10 @@ export interface CommandContext<Inputs = unknown, Event = never> {
   after<Name extends unknown extends Inputs ? string : keyof Inputs>(
     delayMs: number,
     command: Name,
-    ...input: ArgumentsFor<InputAt<Inputs, Name>>
+    ...input: ArgumentsFor<
+      InputAt<Inputs, Name>,
+      WithAnyBytes<InputAt<Inputs, Name>>
+    >
   ): string;
   /**
    * Cancels a timer or a task. Returns false if it has finished or was cancelled
@@ -262,8 +266,10 @@ export type Migrations<State, Version extends number> =
       & Migration<State>
       & {
         readonly [Name in keyof State]?: State[Name] extends
-          Table<infer Key, infer Row, infer _Indexes>
-          ? ((row: OldShape, key: Key) => Row) | Migration["$rename"] | null
+          Table<infer Key, infer Row, infer _Indexes> ?
+            | ((row: OldShape, key: Key) => WithAnyBytes<Row>)
+            | Migration["$rename"]
+            | null
           : unknown;
       };
   };
@@ -417,7 +423,7 @@ export type TaskSignatures<Tasks, Inputs> = unknown extends Tasks ? never : {
     input: OutputOf<SchemaOfTask<Tasks[Name]>>,
   ) => Tasks[Name] extends { readonly report: infer Report }
     ? InputAt<Inputs, Report> extends infer Input
-      ? [Input] extends [undefined] ? void : Input
+      ? [Input] extends [undefined] ? void : WithAnyBytes<Input>
     : never
     : unknown;
 };
@@ -436,8 +442,9 @@ export type CallerInput<Handler> = Handler extends
   : undefined;
 
 /** @internal */
-export type ArgumentsFor<Input> = undefined extends Input ? [input?: Input]
-  : [input: Input];
+export type ArgumentsFor<Input, Accepted = Input> = undefined extends Input
+  ? [input?: Accepted]
+  : [input: Accepted];
 
 /**
  * Because of `infer`, here and in `ReplyOf`, the compiler accepts the `out`

@@ -25,6 +25,7 @@ import { bindToCopy } from "../../../util/copies.ts";
 import { isObject } from "../../../util/is_object.ts";
 import { isInstance, isPlainObject } from "../../../util/realm.ts";
 import { runWatched } from "../../../util/running_call.ts";
+import type { WithAnyBytes } from "../../../contracts/byte_types.ts";
 import { type Bounds, encodeKey, toBounds } from "../store/keys.ts";
 import { FIELDS } from "../store/store.ts";
 import { encodeBorrowed } from "../store/values.ts";
@@ -120,7 +121,7 @@ const ARGUMENTS = z.object({ schema: SCHEMA });
  */
 export function field<Parser extends Schema<unknown>>(
   schema: Parser,
-  initial: NoInfer<OutputOf<Parser>>,
+  initial: NoInfer<WithAnyBytes<OutputOf<Parser>>>,
 ): OutputOf<Parser> {
   parseOptions("Cannot declare a field", ARGUMENTS, { schema });
   return new FieldDeclaration(schema, initial) as never;

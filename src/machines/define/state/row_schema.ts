@@ -8,6 +8,8 @@
  *
  * @module
  */
+import { deepCopy } from "../../../codec/deep_copy.ts";
+import { containsBuffer } from "../../../codec/value_loss.ts";
 import {
   describeRefusal,
   type Schema,
@@ -82,7 +84,9 @@ export function assertValid(
   parse: (value: unknown) => unknown,
   value: unknown,
 ): void {
-  const path = findChange(value, parse(value));
+  // The schema must accept what will be read, which has no `Buffer`.
+  const stored = containsBuffer(value) ? deepCopy(value) : value;
+  const path = findChange(stored, parse(stored));
   if (path === undefined) return;
   throw new TypeError(
     `The schema would change ${

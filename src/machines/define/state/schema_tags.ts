@@ -20,6 +20,8 @@ interface Definition {
   readonly rest?: unknown;
   readonly element?: unknown;
   readonly shape?: Readonly<Record<string, unknown>>;
+  readonly catchall?: unknown;
+  readonly valueType?: unknown;
   readonly values?: readonly unknown[];
   readonly entries?: object;
 }
@@ -35,6 +37,7 @@ const TAGS: Readonly<Record<string, Tag | "">> = {
   array: "t",
   null: "",
   undefined: "",
+  never: "",
 };
 
 /** Booleans and dates sort as numbers. */
@@ -73,9 +76,10 @@ function flatten(schema: unknown): Definition[] {
 
 function descend(parent: Definition, place: SchemaPlace): Definition[] {
   if (place === undefined) return [parent];
-  const { element, items, rest, shape, type = "" } = parent;
+  const { catchall, element, items, rest, shape, type = "", valueType } =
+    parent;
   const child = typeof place === "string"
-    ? shape?.[place]
+    ? shape?.[place] ?? catchall ?? valueType
     : items?.[place] ?? rest ?? element;
   if (child) return flatten(child);
   return shape || type in TAGS || listLiterals(parent) ? [] : [{}];

@@ -9,6 +9,7 @@ import { SCHEMA } from "../../../codec/user_schema.ts";
 import type { Schema } from "../../../contracts/state_machine.ts";
 import { bindToCopy } from "../../../util/copies.ts";
 import { isObject } from "../../../util/is_object.ts";
+import type { WithAnyBytes } from "../../../contracts/byte_types.ts";
 import type { Index } from "../store/indexes.ts";
 import {
   ALL,
@@ -171,7 +172,7 @@ export class Table<
       readonly row: Schema<Row>;
       readonly indexes?:
         & Indexes
-        & Readonly<Record<string, IndexDefinition<NoInfer<Key>, NoInfer<Row>>>>;
+        & Readonly<Record<string, NoInfer<IndexDefinition<Key, Row>>>>;
     },
   ) {
     if (schemas === undefined) return;
@@ -249,7 +250,7 @@ export class Table<
    *
    * @throws {TypeError} If the key would not be read back exactly, such as `-0`.
    */
-  set(key: Readonly<Key>, row: Row): void {
+  set(key: Readonly<Key>, row: WithAnyBytes<Row>): void {
     this.#rows("write").set(encodeStoredKey(key), row);
   }
 

@@ -54,10 +54,18 @@ export interface IndexDefinition<Key, Row> {
   readonly unique?: boolean | undefined;
 }
 
-/** @internal */
-export type IndexableProperty<Row> = Row extends object ? {
-    [Name in keyof Row]-?: Row[Name] extends Indexable ? Name : never;
-  }[keyof Row & string]
+/**
+ * Filters with `as`, because `keyof Row` is just `string` if the row has an index
+ * signature.
+ *
+ * @internal
+ */
+export type IndexableProperty<Row> = Row extends object ?
+    & string
+    & keyof {
+      [Name in keyof Row as Row[Name] extends Indexable ? Name : never]:
+        unknown;
+    }
   : never;
 
 /** @internal */

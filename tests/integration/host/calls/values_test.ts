@@ -214,7 +214,17 @@ describe("values that a schema has changed", () => {
     });
   });
 
-  it("are refused with the reason if they contain a Buffer", () => {
+  it("arrive as plain bytes if they pass a Buffer through", () => {
+    const machine = new Echo(z.object({ key: z.instanceof(Uint8Array) }));
+    return withEcho(machine, async (group) => {
+      const key = Buffer.from("a");
+      const proposal = group.propose({ key });
+      key.fill(0);
+      assertSameData((await proposal).result, { key: Uint8Array.of(97) });
+    });
+  });
+
+  it("are refused with the reason if the schema creates a Buffer", () => {
     const toBuffer = (input: unknown) => Buffer.from(input as Uint8Array);
     const machine = new Echo(
       z.object({ key: z.unknown().transform(toBuffer) }),

@@ -80,7 +80,7 @@ const EXOTIC: readonly Build[] = [
   () => Object.setPrototypeOf([1], null),
   () => Object.setPrototypeOf(new Date(0), Object.prototype),
   () => Object.setPrototypeOf(Int8Array.of(-1), Uint8Array.prototype),
-  () => Buffer.from("abc"),
+  () => Object.assign(Buffer.from("abc"), { extra: 1 }),
   () => /a/.exec("a"),
   () => new Array(2),
   () => Object.assign(new Array(1), { extra: 1 }),
@@ -285,9 +285,9 @@ describe("a value that a handler stores", () => {
     const cases: [Place, Build, ...string[]][] = [
       [
         "field",
-        () => ({ a: Buffer.of(1) }),
+        () => ({ a: new (class Digest extends Uint8Array {})(1) }),
         "a is",
-        "Buffer",
+        "Digest",
         "new Uint8Array",
       ],
       ["row", () => [/a/.exec("a")], "0 is", "Array with extra properties"],
