@@ -4,7 +4,12 @@ import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
 import fc from "fast-check";
 import * as z from "zod";
-import { defineMachine, field, type GroupOf, Table } from "../../../../../mod.ts";
+import {
+  defineMachine,
+  field,
+  type GroupOf,
+  Table,
+} from "../../../../../mod.ts";
 import {
   Leader,
   withTrio,
