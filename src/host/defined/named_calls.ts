@@ -4,6 +4,7 @@
  *
  * @module
  */
+import type { WithAnyBytes } from "../../contracts/byte_types.ts";
 import * as z from "zod/mini";
 import { decodeOwnCbor, encodeCbor } from "../../codec/cbor.ts";
 import { type CallShape, checkOptions } from "../../codec/options.ts";
@@ -60,8 +61,11 @@ export type Methods<Call, Options> = {
       : never
   ]: One extends { readonly "~output"?: () => infer Output }
     ? One extends { readonly input: infer Input }
-      ? (input: Input, options?: Options) => Promise<Output>
-    : (input?: One["input" & keyof One], options?: Options) => Promise<Output>
+      ? (input: WithAnyBytes<Input>, options?: Options) => Promise<Output>
+    : (
+      input?: WithAnyBytes<One["input" & keyof One]>,
+      options?: Options,
+    ) => Promise<Output>
     : never;
 };
 
