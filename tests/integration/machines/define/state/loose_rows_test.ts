@@ -79,7 +79,7 @@ describe("An index on rows with an index signature", () => {
   });
 });
 
-export function mustNotCompile() {
+export function mustNotCompile(): void {
   // @ts-expect-error An array cannot be indexed.
   new Table({ key, row: LOOSE, indexes: { by: { on: ["tags"] } } });
   // @ts-expect-error The name may be misspelled, and its type is unknown.
