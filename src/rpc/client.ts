@@ -146,9 +146,11 @@ export function connect<NewMachine extends () => unknown>(
 }
 
 function createFetch(): NonNullable<ConnectOptions["fetch"]> {
-  const routes = new Map<string, object | undefined>();
+  /** By URL without its query. Finding a proxy reads the environment, which is slow. */
+  const routes = new Map<string, object>();
   return (url, init) => {
-    const route = getOrAdd(routes, new URL(url).origin, () => bypassProxy(url));
+    const [path = url] = url.split("?", 1);
+    const route = getOrAdd(routes, path, () => bypassProxy(path) ?? {});
     return globalThis.fetch(url, { ...init, ...route });
   };
 }
