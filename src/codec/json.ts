@@ -20,6 +20,7 @@ const DATE = /^[+-]?\d{4,6}-\d\d-\d\d(?:T[\d:.]{5,18}(?:Z|[+-]\d\d:\d\d))?$/;
 /** Parsing a bigint takes more than linear time. */
 const INPUT_LIMITS = { depth: MAX_DEPTH, bigint: /^-?\d{1,10000}$/ };
 type Limits = typeof INPUT_LIMITS & { readonly keys?: KeyBudget };
+const NO_LIMITS: Limits = { depth: Infinity, bigint: /^-?\d+$/ };
 const NUMBER = /^(?:NaN|-?Infinity|-0)$/;
 
 /**
@@ -35,6 +36,14 @@ export function toJson(value: unknown): unknown {
 /** Also keeps `undefined` properties, for a value that may be written back. */
 export function toExactJson(value: unknown): unknown {
   return convert(value, toExactJson);
+}
+
+/**
+ * Also marks an object without a prototype, with `"__proto__": null`. Only
+ * {@linkcode fromOwnJson} reads that, and only since clients send CBOR.
+ */
+export function toTypedJson(value: unknown): unknown {
+  return convert(value, toTypedJson);
 }
 
 function convert(value: unknown, recurse: typeof toJson): unknown {
@@ -62,7 +71,9 @@ function convert(value: unknown, recurse: typeof toJson): unknown {
       `Found an instance of ${prototype.constructor?.name}, expected plain data`,
     );
   }
-  const json: Record<string, unknown> = {};
+  const isBare = recurse === toTypedJson && !Object.getPrototypeOf(value);
+  // A computed key creates a property, instead of setting the prototype.
+  const json: Record<string, unknown> = isBare ? { ["__proto__"]: null } : {};
   for (const [key, item] of Object.entries(value)) {
     if (item === undefined && recurse === toJson) continue;
     json[TAG.test(key) ? `$${key}` : checkKey(key)] = recurse(item);
@@ -82,7 +93,7 @@ export function fromJson(json: unknown, maxKeys = Infinity): unknown {
 
 /** Reads whatever {@linkcode toJson} wrote, without the limits on input. */
 export function fromOwnJson(json: unknown): unknown {
-  return revive(json, 0, { depth: Infinity, bigint: /^-?\d+$/ });
+  return revive(json, 0, NO_LIMITS);
 }
 
 function revive(json: unknown, depth: number, limits: Limits): unknown {
@@ -95,7 +106,9 @@ function revive(json: unknown, depth: number, limits: Limits): unknown {
   const entries = Object.entries(json);
   for (const [key, item] of entries) {
     const content = revive(item, depth + 1, limits);
-    if (!TAG.test(key)) value[checkKey(key)] = content;
+    if (key === "__proto__" && item === null && limits === NO_LIMITS) {
+      Object.setPrototypeOf(value, null);
+    } else if (!TAG.test(key)) value[checkKey(key)] = content;
     else if (key.startsWith("$$")) value[key.slice(1)] = content;
     else if (entries.length === 1) return parseTag(key, content, limits);
     else {throw new TypeError(

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { toExactJson, toJson } from "../codec/json.ts";
+import { toJson, toTypedJson } from "../codec/json.ts";
 import type { FeedEntry } from "../host/feed/feed.ts";
 import { toFeedItems } from "../host/feed/watch.ts";
 import type { LogIndex } from "../core/types.ts";
@@ -26,7 +26,7 @@ const utf8 = new TextEncoder();
 interface CachedEntry {
   readonly index: LogIndex;
   readonly historyId: string | null;
-  /** True if the events keep their `undefined` properties. */
+  /** True if the events keep their `undefined` properties and null prototypes. */
   readonly isExact: boolean;
   /** The cached entries of the same member, in the same format. */
   readonly siblings: Map<LogIndex, CachedEntry>;
@@ -42,7 +42,7 @@ export function formatEvent(
   data: unknown,
   isExact = false,
 ): string {
-  const json = isExact ? toExactJson(data) : toJson(data);
+  const json = isExact ? toTypedJson(data) : toJson(data);
   return `${head}\ndata: ${JSON.stringify(json)}\n\n`;
 }
 

@@ -6,7 +6,7 @@
  */
 import { encodeCbor } from "../codec/cbor.ts";
 import { sha256 } from "../codec/checksum.ts";
-import { toExactJson, toJson } from "../codec/json.ts";
+import { toExactJson, toJson, toTypedJson } from "../codec/json.ts";
 import { checkSize } from "../codec/value_size.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { HostAccess } from "../host/access.ts";
@@ -32,6 +32,12 @@ export const STALLED_MS = 1_000;
  * could hide an update from other users.
  */
 const DIGEST_BYTES = 24;
+
+const TO_JSON = {
+  json: toJson,
+  exactJson: toExactJson,
+  typedJson: toTypedJson,
+};
 
 interface Download {
   readonly caller: string;
@@ -90,14 +96,14 @@ export class LargeBodies {
   encode(
     body: ResponseBody,
     caller: string,
-    format: "cbor" | "json" | "exactJson",
+    format: "cbor" | keyof typeof TO_JSON,
   ): Uint8Array {
     if (!this.#makeRoom(caller) && checkSize(body, Infinity) > SMALL_BYTES) {
       throw overloaded();
     }
     if (format === "cbor") return encodeCbor(body);
     return utf8.encode(
-      encodeBody(body, format === "json" ? toJson : toExactJson),
+      encodeBody(body, TO_JSON[format]),
     );
   }
 

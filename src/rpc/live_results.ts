@@ -9,13 +9,18 @@ import { joinBytes } from "../util/bytes.ts";
 import { noop } from "../util/tasks.ts";
 import type { RpcGroup } from "../host/access.ts";
 import { type CallDecision, isAdmitted } from "./admitted_calls.ts";
-import { describeError, describeOutcome, encodeBody } from "./bodies.ts";
+import {
+  describeError,
+  describeOutcome,
+  encodeBody,
+  type Fields,
+} from "./bodies.ts";
 import { toRemoteError } from "./calls.ts";
 import { formatEvent } from "./event_cache.ts";
 import type { StreamContent, WriteEvents } from "./feeds.ts";
 import type { LargeBodies } from "./large_bodies.ts";
 import type { DecidedCalls, PendingDecisions } from "./pending_decisions.ts";
-import type { RequestBody, Result } from "./protocol.ts";
+import type { Result } from "./protocol.ts";
 
 /**
  * A stream counts as one reader per `READER_QUERIES` queries, or per
@@ -25,7 +30,7 @@ export const READER_QUERIES = 10;
 const READER_LENGTH = 4_000;
 const PING = "event: ping\ndata: null\n\n";
 
-interface LiveRequest extends RequestBody<unknown> {
+interface LiveRequest extends Fields {
   readonly first: DecidedCalls;
   /** The queries that join the stream later. */
   readonly pending: PendingDecisions;
@@ -43,16 +48,17 @@ const utf8 = new TextEncoder();
 export function streamResults(
   member: RpcGroup,
   large: LargeBodies,
-  { caller, calls, first, hints, length, pending }: LiveRequest,
+  { caller, calls, first, hints, isCbor, length, pending }: LiveRequest,
 ): StreamContent {
   const live = member.liveQueries;
   const seen = calls.map((call) => call?.seen);
   const answered = new Set<number>();
+  const encoding = isCbor ? "typedJson" : hints?.isExact ? "exactJson" : "json";
   const encode = async (result: Result, at: number) => {
     const json = large.encode(
       result,
       caller,
-      hints?.isExact ? "exactJson" : "json",
+      encoding,
     );
     const digest = await large.digest(json, caller);
     // Send a ping before the first result. Until a whole event arrives, the
