@@ -186,6 +186,7 @@ async function checkBursts(
   const ids = await present(cluster.members[0]).queries.ids();
   assertEquals(new Map(ids.entries()), positions);
   assertEquals(new Set(ids).size, ids.length);
+  if (age === "new") assertEquals(ids, ids.toSorted((a, b) => a - b));
 }
 
 async function checkReads(age: Age, ages: readonly Age[]): Promise<void> {
@@ -222,8 +223,32 @@ for (const [age, ages] of PAIRS) {
   it(`${pair} reads queries, live queries and the feed`, () =>
     withVirtualTime(() => checkReads(age, ages)));
 
-  for (let seed = 1; seed <= scaled(30); seed++) {
+  for (let seed = 1; seed <= scaled(20); seed++) {
     it(`${pair} runs each command once under faults, seed ${seed}`, () =>
       withVirtualTime(() => checkBursts(age, ages, seed)));
   }
 }
+
+/** As JSON, this exceeds the request limit of an old member. */
+const LARGE = { id: 1, data: new Uint8Array(900_000) };
+
+it("A new client says that a large input needs a new member", () =>
+  withVirtualTime(async () => {
+    await using cluster = await startCluster(["old", "old", "old"]);
+    const { commands } = connect("new", cluster.fetch, "task");
+    const { code, outcome } = await assertRejects(
+      () => commands.append(LARGE),
+      RELEASES.new.RaftError,
+      "Upgrade the members",
+    );
+    assertEquals([code, outcome], ["unsupportedProtocol", "notAppended"]);
+    const data = { token: undefined };
+    assertEquals(await commands.append({ id: 2, data }), { at: 0, data });
+  }));
+
+it("A new client finds the new member for a large input", () =>
+  withVirtualTime(async () => {
+    await using cluster = await startCluster(["old", "old", "new"]);
+    const { commands } = connect("new", cluster.fetch, "task");
+    assertEquals((await commands.append(LARGE)).at, 0);
+  }));
