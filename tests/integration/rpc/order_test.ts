@@ -1,6 +1,6 @@
 /** Commands with equal headers take effect in the order of their calls. */
 import { describe } from "node:test";
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertMatch } from "@std/assert";
 import { Hono } from "hono";
 import { rpcApp } from "../../../src/rpc/mod.ts";
 import { seededRandom } from "../../../src/util/random.ts";
@@ -30,34 +30,45 @@ async function addInTurn({ commands }: Client, count: number, gapMs = () => 1) {
 
 for (const kind of ["sharing", "client"] as const) {
   describe(`The commands of a ${kind === "client" ? "custom fetch" : "client"}`, () => {
-    test("keep their order on a network that loses, repeats and delays", async (world) => {
-      let total = 0;
-      for (let seed = 1; seed <= scaled(12); seed++) {
-        const random = seededRandom(seed);
-        const lossRate = seed % 3 * 0.03;
-        const fetch = async (url: string, init: RequestInit) => {
-          if (seed % 2) url = route(url, random() * 3 | 0);
-          const send = async (maxMs: number) => {
-            await sleep(maxMs ** random());
-            return await world.fetch(url, { ...init, signal: null });
+    test(
+      "keep their order on a network that loses, repeats and delays",
+      async (world) => {
+        let total = 0;
+        for (let seed = 1; seed <= scaled(12); seed++) {
+          const random = seededRandom(seed);
+          const lossRate = seed % 3 * 0.03;
+          const fetch = async (url: string, init: RequestInit) => {
+            if (seed % 2) url = route(url, random() * 3 | 0);
+            const send = async (maxMs: number) => {
+              await sleep(maxMs ** random());
+              return await world.fetch(url, { ...init, signal: null });
+            };
+            if (random() < 0.1) void send(2_000);
+            if (random() < lossRate) throw new TypeError("Connection reset");
+            const response = await send(300);
+            if (random() < lossRate) throw new TypeError("Connection reset");
+            return response;
           };
-          if (random() < 0.1) void send(2_000);
-          if (random() < lossRate) throw new TypeError("Connection reset");
-          const response = await send(300);
-          if (random() < lossRate) throw new TypeError("Connection reset");
-          return response;
-        };
-        const client = world[kind]({ fetch }, seed % 2 ? URLS.slice(0, 1) : URLS);
-        const adding = addInTurn(client, 30, () => random() * 4 | 0);
-        if (seed % 4 === 0) {
-          const member = present(world.members[seed % 3]);
-          await member.transferLeadership(member.id);
+          const client = world[kind](
+            { fetch },
+            seed % 2 ? URLS.slice(0, 1) : URLS,
+          );
+          const adding = addInTurn(client, 30, () => random() * 4 | 0);
+          if (seed % 4 === 0) {
+            const member = present(world.members[seed % 3]);
+            await member.transferLeadership(member.id);
+          }
+          assertEquals(
+            await adding,
+            range(30).map(() => ++total),
+            `seed ${seed}`,
+          );
         }
-        assertEquals(await adding, range(30).map(() => ++total), `seed ${seed}`);
-      }
-      await sleep(2_000);
-      assertEquals(await world.member.queries.total(), total);
-    }, DEFAULTS);
+        await sleep(2_000);
+        assertEquals(await world.member.queries.total(), total);
+      },
+      DEFAULTS,
+    );
 
     test("share a round trip, also behind a load balancer", async (world) => {
       for (const isBalanced of [false, true]) {
@@ -82,54 +93,64 @@ for (const kind of ["sharing", "client"] as const) {
       }
     }, DEFAULTS);
 
-    test("are not overtaken by a late copy of one that was given up", async (world) => {
-      for (const end of ["timeout", "abort"]) {
-        const held: (() => Promise<Response>)[] = [];
-        let isHeld = false;
-        const { commands } = world[kind]({
-          fetch(url, init) {
-            const send = () => world.fetch(url, { ...init, signal: null });
-            return isHeld ? new Promise(() => held.push(send)) : send();
-          },
-        });
-        const before = await commands.add(0);
-        isHeld = true;
-        const ending = new AbortController();
-        const wait = { signal: ending.signal, timeoutMs: 500 };
-        const lost = commands.add(100, wait).catch(() => "failed");
-        await sleep(10);
-        if (end === "abort") ending.abort();
-        assertEquals(await lost, "failed");
-        isHeld = false;
-        assertEquals(await commands.add(1), before + 1);
-        // The next leader must refuse the copy too.
-        const next = present(world.members[end === "abort" ? 1 : 2]);
-        await next.transferLeadership(next.id);
-        for (const send of held) await send();
-        assertEquals(await commands.add(0), before + 1);
-      }
-    }, DEFAULTS);
+    test(
+      "are not overtaken by a late copy of one that was given up",
+      async (world) => {
+        for (const end of ["timeout", "abort"]) {
+          const held: (() => Promise<Response>)[] = [];
+          let isHeld = false;
+          const { commands } = world[kind]({
+            fetch(url, init) {
+              const send = () => world.fetch(url, { ...init, signal: null });
+              return isHeld ? new Promise(() => held.push(send)) : send();
+            },
+          });
+          const before = await commands.add(0);
+          isHeld = true;
+          const ending = new AbortController();
+          const wait = { signal: ending.signal, timeoutMs: 500 };
+          const lost = commands.add(100, wait).catch(() => "failed");
+          await sleep(10);
+          if (end === "abort") ending.abort();
+          assertEquals(await lost, "failed");
+          isHeld = false;
+          assertEquals(await commands.add(1), before + 1);
+          // The next leader must refuse the copy too.
+          const next = present(world.members[end === "abort" ? 1 : 2]);
+          await next.transferLeadership(next.id);
+          for (const send of held) await send();
+          assertEquals(await commands.add(0), before + 1);
+        }
+      },
+      DEFAULTS,
+    );
 
-    test("wait for a stuck one only until its deadline, and only of their user", async (world) => {
-      world.members.forEach((member, at) => {
-        const rpc = rpcApp(member, {
-          ...OPTIONS,
-          authorize: (call) =>
-            call.input === 100 ? new Promise(() => {}) : OPTIONS.authorize(call),
+    test(
+      "wait for a stuck one only until its deadline, and only of their user",
+      async (world) => {
+        world.members.forEach((member, at) => {
+          const rpc = rpcApp(member, {
+            ...OPTIONS,
+            authorize: (call) =>
+              call.input === 100
+                ? new Promise(() => {})
+                : OPTIONS.authorize(call),
+          });
+          world.apps[at] = new Hono().route("/rpc", rpc);
         });
-        world.apps[at] = new Hono().route("/rpc", rpc);
-      });
-      let user = "ada";
-      const { add } = world[kind]({ headers: () => ({ user }) }).commands;
-      await add(0);
-      const stuck = failure(add(100, { timeoutMs: 2_000 }));
-      const [brief, patient] = [add(10, { timeoutMs: 1_000 }), add(1)];
-      user = "bob";
-      assertEquals(await Promise.race([add(2), sleep(20)]), 2);
-      assert((await failure(brief)).match(/^(timeout|unreachable)/));
-      await stuck;
-      assertEquals(await Promise.race([patient, sleep(200)]), 3);
-    }, DEFAULTS);
+        let user = "ada";
+        const { add } = world[kind]({ headers: () => ({ user }) }).commands;
+        await add(0);
+        const stuck = failure(add(100, { timeoutMs: 2_000 }));
+        const [brief, patient] = [add(10, { timeoutMs: 1_000 }), add(1)];
+        user = "bob";
+        assertEquals(await Promise.race([add(2), sleep(20)]), 2);
+        assert((await failure(brief)).match(/^(timeout|unreachable)/));
+        await stuck;
+        assertEquals(await Promise.race([patient, sleep(200)]), 3);
+      },
+      DEFAULTS,
+    );
 
     test("keep their order while their headers are fetched", async (world) => {
       const random = seededRandom(1);
@@ -137,19 +158,48 @@ for (const kind of ["sharing", "client"] as const) {
       assertEquals(await addInTurn(world[kind]({ headers }), 50), range(50));
     }, DEFAULTS);
 
-    test("do not wait long for slow headers, which must not be equal", async (world) => {
-      const steps = [["ada", 3_000], ["bob", 3_000], ["ada", 0]] as const;
-      const next = steps.values();
-      const { add } = world[kind]({
-        async headers() {
-          const [user, ms] = present(next.next().value);
-          await sleep(ms);
-          return { user };
-        },
-      }).commands;
-      const [overtaken, other, fast] = [failure(add(100)), add(10), add(1)];
-      assertEquals(await Promise.race([fast, sleep(200)]), 1);
-      assertEquals([await overtaken, await other], ["timeout notAppended", 11]);
-    }, DEFAULTS);
+    test(
+      "do not wait long for slow headers, which must not be equal",
+      async (world) => {
+        const steps = [["ada", 3_000], ["bob", 3_000], ["ada", 0]] as const;
+        const next = steps.values();
+        const { add } = world[kind]({
+          async headers() {
+            const [user, ms] = present(next.next().value);
+            await sleep(ms);
+            return { user };
+          },
+        }).commands;
+        const [overtaken, other, fast] = [failure(add(100)), add(10), add(1)];
+        assertEquals(await Promise.race([fast, sleep(200)]), 1);
+        assertEquals([await overtaken, await other], [
+          "timeout notAppended",
+          11,
+        ]);
+      },
+      DEFAULTS,
+    );
   });
 }
+
+describe("The commands of a request that has failed", () => {
+  test("keep their own errors from an earlier attempt", async (world) => {
+    world.members.forEach((member, at) => {
+      const rpc = rpcApp(member, { ...OPTIONS, expose: ["total"] });
+      world.apps[at] = new Hono().route("/rpc", rpc);
+    });
+    let count = 0;
+    const { add, echo } = world.sharing({
+      fetch: (url, init) =>
+        count++ === 0
+          ? world.fetch(url, init)
+          : Promise.resolve(new Response("Bad Gateway", { status: 502 })),
+    }).commands;
+    const messages = await Promise.all(
+      [add(1), echo(new Date(0))].map((call) =>
+        call.catch(({ message }) => message)
+      ),
+    );
+    assertMatch(`${messages}`, /^Cannot call add: .*,Cannot call echo: /);
+  }, DEFAULTS);
+});
