@@ -151,7 +151,7 @@ function createFetch(): NonNullable<ConnectOptions["fetch"]> {
   return (url, init) => {
     const [path = url] = url.split("?", 1);
     const route = getOrAdd(routes, path, () => bypassProxy(path) ?? {});
-    return globalThis.fetch(url, { ...init, ...route });
+    return globalThis.fetch(url, Object.assign(init, route));
   };
 }
 

@@ -91,25 +91,48 @@ const PROXY_CODES: Readonly<Record<number, RaftErrorCode>> = {
   429: "overloaded",
 };
 
+/** The names and values that each client was last given, and what they became. */
+const lastHeaders = new WeakMap<
+  HttpContext,
+  { readonly texts: readonly unknown[]; readonly record: HeaderRecord }
+>();
+
 /** Rejects with a {@linkcode LocalError}, or with the reason of the signal. */
 export async function readHeaders(
-  { clock, headers }: HttpContext,
+  context: HttpContext,
   signal: AbortSignal | undefined,
   timeoutMs: number = TIMEOUT_MS,
 ): Promise<HeaderRecord> {
+  const { clock, headers } = context;
   try {
     const given = typeof headers === "function"
       ? await within(Promise.resolve(headers()), timeoutMs, { clock, signal })
       : headers;
-    const all = given ? [...new Headers(given)] : [];
-    return Object.fromEntries(
-      all.filter(([name]) => !TRANSFER_HEADER.test(name)),
-    );
+    return toRecord(context, given ?? {});
   } catch (cause) {
     signal?.throwIfAborted();
     const message = `Cannot get the headers of a call: ${messageOf(cause)}`;
     throw new LocalError(message, { cause });
   }
+}
+
+/** Compares the content, because a program may renew a token in place. */
+function toRecord(
+  context: HttpContext,
+  given: NonNullable<RequestInit["headers"]>,
+): HeaderRecord {
+  const texts = isPlainObject(given)
+    ? [...Object.keys(given), ...Object.values(given)]
+    : undefined;
+  const last = lastHeaders.get(context);
+  const isSame = texts !== undefined && texts.length === last?.texts.length &&
+    texts.every((it, at) => typeof it === "string" && it === last.texts[at]);
+  if (isSame) return last.record;
+  const record = Object.fromEntries(
+    [...new Headers(given)].filter(([name]) => !TRANSFER_HEADER.test(name)),
+  );
+  if (texts) lastHeaders.set(context, { texts, record });
+  return record;
 }
 
 export function request(
