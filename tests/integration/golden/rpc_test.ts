@@ -12,6 +12,9 @@ import type { HttpContext } from "../../../src/rpc/http.ts";
 import { createHttpClient } from "../../../src/rpc/http_client.ts";
 import { systemClock } from "../../../src/util/clock.ts";
 import golden from "../../support/golden/rpc_v1.json" with { type: "json" };
+import goldenCbor from "../../support/golden/rpc_v1_cbor.json" with {
+  type: "json",
+};
 import { present } from "../../support/present.ts";
 import { refuseCbor } from "../../support/rpc/requests.ts";
 
@@ -198,4 +201,46 @@ describe("Version 1 of the remote protocol", () => {
       }
     });
   }
+});
+
+describe("The CBOR requests of version 1", () => {
+  const posts = golden.client.filter(({ request }) => request.body);
+  const fieldsOf = (hex: string) => {
+    const fields = decode(CBOR, hex);
+    // The number of a lane is random.
+    Object(Object(fields.hints).order).lane = 0;
+    return mask(fields);
+  };
+
+  it("are what the client sends", async () => {
+    const sent: string[] = [];
+    let count = 0;
+    await makeCalls((_, init) => {
+      const { body, status, type } = present(golden.client[count++]).response;
+      if (init.body) {
+        sent.push(Buffer.from(init.body as Uint8Array).toString("hex"));
+      }
+      const bytes = Buffer.from(body, type === CBOR ? "hex" : "utf8");
+      return new Response(bytes, { status, headers: { "content-type": type } });
+    });
+    assertEquals(sent.map(fieldsOf), goldenCbor.map(fieldsOf));
+  });
+
+  it("get the same responses as their JSON", async () => {
+    await using served = await startApp();
+    for (const [at, { request, response }] of posts.entries()) {
+      const actual = await served.app.request(request.path, {
+        method: "POST",
+        headers: { accept: request.accept ?? "*/*", "content-type": CBOR },
+        body: Buffer.from(present(goldenCbor[at]), "hex"),
+      });
+      const { status, type } = response;
+      assertEquals(actual.status, status);
+      const text = await readBody(actual, () => served.member.commands.put(0));
+      assertObjectMatch(
+        Object(mask(decode(type, text))),
+        Object(mask(decode(type, response.body))),
+      );
+    }
+  });
 });
