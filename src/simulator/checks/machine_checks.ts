@@ -23,8 +23,8 @@ import { MAX_VALUE_BYTES } from "../../codec/value_size.ts";
 export interface TrackedQuery {
   readonly query: unknown;
   readAt: LogIndex;
-  /** Reports `readAt` to a caller whose input the member has copied. */
-  readonly onRead?: (index: LogIndex) => void;
+  /** Set if the member copies the query. See `copied_queries.ts`. */
+  readonly originalId?: number;
   /** Set by a remote client, which gets this object in place of the answer. */
   readonly isRemote?: boolean;
 }

@@ -23,6 +23,7 @@ import {
   CallOrder,
   type TrackedCommand,
 } from "../checks/command_checks.ts";
+import { sendCopy } from "../checks/copied_queries.ts";
 import type { TrackedQuery } from "../checks/machine_checks.ts";
 import type { GroupHandle } from "../checks/member_checks.ts";
 import type { SimGroup } from "../world/group.ts";
@@ -175,8 +176,7 @@ export function sendQuery(
   const { query } = tracked;
   const method = isRecord(query) ? queries[String(query.name)] : undefined;
   if (method === undefined) return handle.read(tracked, options);
-  const onRead = (index: number) => tracked.readAt = index;
-  return toReply(method({ ...tracked, onRead }, options));
+  return sendCopy(tracked, (input) => toReply(method(input, options)));
 }
 
 /** Converts the outcome of a method back to the reply of the machine. */

@@ -30,6 +30,7 @@ import type { SimRandom } from "../base/prng.ts";
 import { mix32 } from "../base/trace_hash.ts";
 import { fail } from "../base/violation.ts";
 import type { AnyMachine } from "../base/workload.ts";
+import { recordRead } from "../checks/copied_queries.ts";
 import {
   describeEntry,
   type EntryEffect,
@@ -256,8 +257,7 @@ export class WatchedMachine
     const { appliedIndex: readAt = 0, isReplaying = false } = this.#runner ??
       {};
     const tracked = "input" in given ? given.input : given;
-    tracked.readAt = readAt;
-    tracked.onRead?.(readAt);
+    recordRead(tracked, readAt);
     if (at !== undefined) {
       const index = Math.max(readAt, this.appliedIndex ?? 0);
       this.#group.feed.queried(index, at.cursor);
