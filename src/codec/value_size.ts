@@ -19,6 +19,7 @@ import { isInstance, isPlainObject } from "../util/realm.ts";
 
 /** The limit where `maxEntryBytes` does not apply. */
 export const MAX_VALUE_BYTES: number = 64 << 20;
+export const MAX_QUERY_BYTES: number = 8 << 20;
 /**
  * Maximum number of values in a command, a row, a result or an event. Encoding,
  * decoding and validating them takes about 100 ms.

@@ -5,6 +5,7 @@
  *
  * @module
  */
+import { MAX_VALUE_BYTES } from "../codec/value_size.ts";
 import type { MachineInternals } from "../contracts/machine_internals.ts";
 import type { GroupStatus } from "../contracts/status.ts";
 import type { RawNode } from "../core/raw_node.ts";
@@ -46,6 +47,7 @@ export interface MemberAccess {
   readonly hooks: Pick<MachineInternals, "defined" | "sql" | "tasks">;
   readonly feed: Pick<Feed, "budget" | "read">;
   readonly electionMs: number;
+  readonly maxEntryBytes: number;
   /** Resolves when the member has stopped. */
   readonly ended: Promise<void>;
   isHealthy(status: GroupStatus): boolean;
@@ -81,6 +83,7 @@ export function accessOf(group: object): MemberAccess | undefined {
     hooks: runner.internals,
     feed,
     electionMs: context.electionMs,
+    maxEntryBytes: context.settings.core.maxEntryBytes,
     ended,
     isHealthy: (status) => member.isHealthy(status),
     isAlive: (id) => context.isAlive(id),
@@ -108,6 +111,8 @@ export function scaleToElections(limitMs: number, group: object): number {
 /** What `rpcApp` needs to serve the named groups of a host. */
 export interface CatalogAccess {
   readonly host: HostAccess;
+  /** The highest `maxEntryBytes` that the transport lets a group have. */
+  readonly maxEntryBytes: number;
   /** Returns `undefined` until the host has started its catalog. */
   findCatalog(): GroupLookup | undefined;
 }
@@ -122,8 +127,10 @@ interface GroupLookup {
 /** Returns `undefined` unless `host` is a `RaftHost` in this thread. */
 export function catalogAccessOf(host: object): CatalogAccess | undefined {
   if (!(host instanceof LocalHost)) return undefined;
+  const engine = LocalHost.engineOf(host);
   return {
-    host: LocalHost.engineOf(host),
+    host: engine,
+    maxEntryBytes: engine.transport.maxCommandBytes ?? MAX_VALUE_BYTES,
     findCatalog: () =>
       (host.directory.started as { catalog?: GroupLookup })?.catalog,
   };

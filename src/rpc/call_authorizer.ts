@@ -155,8 +155,8 @@ export class CallAuthorizer {
   ): Promise<PendingDecisions> {
     const { budget, clock } = this.#host;
     const { calls, hints, once, timeoutMs = Infinity, type } = fields;
-    const isStreamable = type === "live" ||
-      hints?.acceptsParts === true && length <= MAX_STREAMABLE_LENGTH;
+    const isStreamable = (type === "live" || hints?.acceptsParts === true) &&
+      length <= MAX_STREAMABLE_LENGTH;
     const hasDeadline = isStreamable || calls.length > 1;
     const pending = new PendingDecisions({
       clock,
@@ -265,14 +265,17 @@ export class CallAuthorizer {
     }
     const { schema } = exposed;
     let parsed: unknown;
+    let streamId: string | undefined;
     const caller = await this.#authorize({
       request,
       ...group !== undefined && { group },
       type,
       name,
-      streamId: asked === "live" || asked === "watch"
-        ? identifyStream(name, sent, group)
-        : undefined,
+      // Like `input`, it is costly for a large call, which may be a stranger's.
+      get streamId() {
+        if (asked !== "live" && asked !== "watch") return undefined;
+        return streamId ??= identifyStream(name, sent, group);
+      },
       get input() {
         if (schema === undefined) return undefined;
         return parsed ??= runWatched(

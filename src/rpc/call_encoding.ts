@@ -13,13 +13,12 @@ import {
   checkInput,
   checkSize,
   MAX_INPUT_VALUES,
+  MAX_VALUE_BYTES,
 } from "../codec/value_size.ts";
+import { RaftError } from "../contracts/errors.ts";
 import type { NamedCall } from "../contracts/named_calls.ts";
-import {
-  MAX_BODY_BYTES,
-  MAX_SHARED_CBOR_BYTES,
-  type SentCall,
-} from "./protocol.ts";
+import { formatExcess } from "../util/format_bytes.ts";
+import { MAX_SHARED_CBOR_BYTES, type SentCall } from "./protocol.ts";
 
 export interface EncodedCall {
   readonly sent: SentCall;
@@ -33,17 +32,27 @@ const INPUT_PATH = [0, "input"];
 
 /** @throws {RaftError} `invalidCommand` or `tooLarge` */
 export function encodeCommand(call: NamedCall): EncodedCall {
+  let bytes: number;
   try {
-    checkSize(call.input, MAX_BODY_BYTES, MAX_INPUT_VALUES);
-    return withInput(call, encodeRequest(call.input, LOSSLESS, INPUT_PATH));
+    bytes = checkSize(call.input, Infinity, MAX_INPUT_VALUES);
+    // Only the member knows its `maxEntryBytes`.
+    if (bytes <= MAX_VALUE_BYTES) {
+      return withInput(call, encodeRequest(call.input, LOSSLESS, INPUT_PATH));
+    }
   } catch (cause) {
     throw toCommandError(cause);
   }
+  const excess = formatExcess(bytes, MAX_VALUE_BYTES);
+  throw new RaftError(
+    "tooLarge",
+    `Cannot call ${call.name}: its input has at least ${excess} for a client, whatever maxEntryBytes is`,
+    { outcome: "notAppended" },
+  );
 }
 
 /** @throws {RaftError} `invalidCommand` or `tooLarge` */
 export function encodeQuery(call: NamedCall): EncodedCall {
-  const input = checkInput(call, MAX_BODY_BYTES, encodeRequest) as Uint8Array;
+  const input = checkInput(call, MAX_VALUE_BYTES, encodeRequest) as Uint8Array;
   return withInput(call, input);
 }
 

@@ -55,7 +55,6 @@ export interface Client<C, Q, E> {
    * It yields a linearizable result, and then each different one. Results never go
    * back in time, even across a failover, but skip the states that a busy consumer
    * or a hidden tab has missed. Queries with equal headers share one connection.
-   * The input may have up to 15,000 characters of JSON.
    *
    * The iteration ends without an error if the signal aborts. Otherwise, it throws
    * the first error of `queries`, including `forbidden` at a renewal, and

@@ -102,12 +102,6 @@ export class LiveClient {
   ): AsyncIterable<unknown> {
     const { sent: call } = encoded;
     const length = encoded.length + SEEN_LENGTH;
-    if (length > MAX_SHARED_LENGTH) {
-      throw new RaftError(
-        "tooLarge",
-        `Cannot call ${call.name}: a live query may have at most ${MAX_SHARED_LENGTH} characters of JSON`,
-      );
-    }
     const query: FollowedQuery = { call, length, missCount: 0, wake: noop };
     let isOver = false;
     const served = this.#keepServed(query, signal);

@@ -27,7 +27,7 @@ import type { Result } from "./protocol.ts";
  * `READER_LENGTH` characters of its request, whichever gives more.
  */
 export const READER_QUERIES = 10;
-const READER_LENGTH = 4_000;
+export const READER_LENGTH = 4_000;
 const PING = "event: ping\ndata: null\n\n";
 
 interface LiveRequest extends Fields {

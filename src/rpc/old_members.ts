@@ -9,14 +9,12 @@ import { toExactJson } from "../codec/json.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { Clock } from "../util/clock.ts";
 import { parseBody } from "./http.ts";
-import type { RequestBody, SentCall } from "./protocol.ts";
+import { MAX_JSON_BYTES, type RequestBody, type SentCall } from "./protocol.ts";
 
 export type SendBody = (body: string | Uint8Array) => Promise<Response>;
 
 /** After this long, the member may have been upgraded. */
 const REMEMBER_MS = 60_000;
-/** The largest request that an old member reads. */
-const MAX_OLD_BYTES = 1 << 20;
 
 export class OldMembers {
   readonly #clock: Clock;
@@ -82,7 +80,7 @@ function toJsonRequest(body: RequestBody): string | undefined {
     call?.input === undefined
       ? call
       : { ...call, input: toExactJson(decodeResponse(call.input)) };
-  if (body.calls.some((call) => (call?.input?.length ?? 0) > MAX_OLD_BYTES)) {
+  if (body.calls.some((call) => (call?.input?.length ?? 0) > MAX_JSON_BYTES)) {
     return undefined;
   }
   const json = JSON.stringify({
@@ -91,5 +89,5 @@ function toJsonRequest(body: RequestBody): string | undefined {
     hints: { ...body.hints, order: undefined },
   });
   const { length } = new TextEncoder().encode(json);
-  return length > MAX_OLD_BYTES ? undefined : json;
+  return length > MAX_JSON_BYTES ? undefined : json;
 }

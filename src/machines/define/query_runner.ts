@@ -4,7 +4,11 @@
  * @module
  */
 import { deepCopy } from "../../codec/deep_copy.ts";
-import { checkInput, TooLargeError } from "../../codec/value_size.ts";
+import {
+  checkInput,
+  MAX_QUERY_BYTES,
+  TooLargeError,
+} from "../../codec/value_size.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type {
   HostQuery,
@@ -34,7 +38,6 @@ import {
 } from "./store/subscriptions.ts";
 import { copyAsCbor, copyValue } from "./store/values.ts";
 
-export const MAX_QUERY_BYTES = 8 << 20;
 /**
  * Answers are limited because copying one and encoding it as JSON cannot be
  * interrupted.

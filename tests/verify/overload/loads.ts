@@ -6,7 +6,7 @@
  */
 import { AsyncLocalStorage } from "node:async_hooks";
 import { connect } from "../../../src/rpc/client.ts";
-import { MAX_BODY_BYTES, ROUTE } from "../../../src/rpc/protocol.ts";
+import { MAX_JSON_BYTES, ROUTE } from "../../../src/rpc/protocol.ts";
 import { present } from "../../support/present.ts";
 import { startHttp2Proxy } from "../../support/rpc/http2_proxy.ts";
 import { Consumer } from "../../support/rpc/inbox.ts";
@@ -95,7 +95,7 @@ function largestBodies(): string[] {
     `{"name":"${"n".repeat(1e6)}"}`,
     `{"type":"query","calls":[${keys(4_900).map((key) => `{${key}}`)}]}`,
     `{"type":"live","calls":[{"name":"inspect","input":{${keys(9_900)}}}]}`,
-  ].map((body) => body.padEnd(MAX_BODY_BYTES));
+  ].map((body) => body.padEnd(MAX_JSON_BYTES));
 }
 
 /** The largest `Set` that `rpcApp` accepts. In V8, its items share one bucket. */

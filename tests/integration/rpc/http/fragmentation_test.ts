@@ -4,7 +4,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { connect } from "../../../../src/rpc/client.ts";
 import { rpcApp } from "../../../../src/rpc/mod.ts";
-import { MAX_BODY_BYTES } from "../../../../src/rpc/protocol.ts";
+import { MAX_JSON_BYTES } from "../../../../src/rpc/protocol.ts";
 import { startTestCluster } from "../../../../src/testing/mod.ts";
 import { drawSize, multibyteText } from "../../../support/checked_values.ts";
 import { scaled } from "../../../support/effort.ts";
@@ -58,7 +58,7 @@ for (const framing of FRAMINGS) {
             { length: scaled(150) },
             () => drawSize(random, 70_000),
           ),
-          ...[0, MAX_BODY_BYTES - 1_000],
+          ...[0, MAX_JSON_BYTES - 1_000],
         ];
         const feed = watch({ after: await queries.cursor() });
         const events = feed[Symbol.asyncIterator]();
