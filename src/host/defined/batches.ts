@@ -7,7 +7,7 @@
  *
  * @module
  */
-import { isRaftError } from "../../contracts/errors.ts";
+import { isRaftError, type RaftError } from "../../contracts/errors.ts";
 import type { Reply } from "../../contracts/named_calls.ts";
 import {
   type Batch,
@@ -132,10 +132,7 @@ export class Batches<R> {
     wait: ProposalWait,
     listener?: AppendListener,
   ): Promise<Reply> {
-    const refusal = this.#parts.proposals.room.reserve(
-      data.length,
-      wait.deadline,
-    );
+    const refusal = this.#reserve(data, wait);
     if (refusal !== null) return this.#calls.refuse(refusal);
     const notices = wait.onAppended && new AppendNotices(wait.onAppended);
     const replied = new Promise<Reply>((resolve, reject) => {
@@ -174,7 +171,7 @@ export class Batches<R> {
         const data = encode?.();
         if (data !== undefined) {
           if (calls.size > 0 && data.length > bytesLeft) break;
-          const error = proposals.room.reserve(data.length, wait.deadline);
+          const error = this.#reserve(data, wait);
           if (error !== null) throw error;
           bytesLeft -= data.length;
           calls.set(at, this.#track(new BatchedCall(wait, noop, noop), data));
@@ -212,6 +209,16 @@ export class Batches<R> {
       sessionLimits.announce(wait);
       proposals.addBatch(proposal, calls.size);
     });
+  }
+
+  /**
+   * Assumes the largest envelope, so that a call has the same limit whether it is
+   * this member's or a remote client's.
+   */
+  #reserve({ length }: Uint8Array, wait: ProposalWait): RaftError | null {
+    const { room } = this.#parts.proposals;
+    return room.checkSize(length + ENVELOPE_BYTES) ??
+      room.reserve(length, wait.deadline);
   }
 
   /** Must precede each `Proposals.flush`, or an expired call might be sent. */

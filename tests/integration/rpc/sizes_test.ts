@@ -62,11 +62,11 @@ async function assertTooLarge(call: Promise<unknown>, ...words: string[]) {
 }
 
 describe("A client's input", () => {
-  for (const limit of [4_096 + drawFrom(1)(4_096), 100_000]) {
+  for (const limit of [4_096 + drawFrom(1)(4_096), 70_000]) {
     test(`has the same limit near ${limit} bytes`, limit, async (world) => {
       const options = { caller: "a" };
       for (const create of INPUTS) {
-        let bytes = limit;
+        let bytes = limit - 100;
         const fits = () =>
           world.member.commands.put(create(bytes), options).catch(() => 0);
         while (!await fits()) bytes--;
@@ -81,7 +81,7 @@ describe("A client's input", () => {
     const option = limit === 8 * MIB ? undefined : limit;
     test(`may have ${text} MiB`, option, async ({ client }) => {
       const { put } = client.commands;
-      assertEquals(await put(new Uint8Array(limit - 50)), limit - 50);
+      assertEquals(await put(new Uint8Array(limit - 200)), limit - 200);
       await assertTooLarge(put(new Uint8Array(limit)), "maxEntryBytes");
       const early = put(new Uint8Array(limit + MIB));
       await assertTooLarge(early, `${text} MiB`, "maxEntryBytes");
