@@ -279,7 +279,7 @@ describe("The calls of a turn", () => {
     const names = range(12).map((n) => "x".repeat(n === 3 ? 5_000 : 900));
     assertEquals(
       await settle(names.map((it) => greet(it))),
-      names.map((it) => `${it}!`).with(2, "tooLarge unknown"),
+      names.map((it) => `${it}!`).with(2, "tooLarge notAppended"),
     );
   }, { sessions: {}, limits: { maxEntryBytes: 4_096 } });
 

@@ -75,7 +75,7 @@ describe("client.live", () => {
       live.inbox("a"),
       live.inbox("secret"),
       live.inbox(5 as never),
-      live.inbox("x".repeat(15_000)),
+      live.inbox("x".repeat(9 << 20)),
       unknown.ban("ada"),
     ].map((it) => new Consumer(it));
     await sleep(500);
