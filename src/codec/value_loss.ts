@@ -5,6 +5,13 @@
  */
 import { isInstance, prototypeOf } from "../util/realm.ts";
 import { builtinModule } from "../util/runtime.ts";
+import { MAX_DEPTH, type ValueRules } from "./cbor_writer.ts";
+
+/** For commands, which must arrive as they were sent. */
+export const LOSSLESS: ValueRules = {
+  maxDepth: MAX_DEPTH,
+  findFault: findLoss,
+};
 
 /** What `Object.prototype.toString` returns for plain data, by prototype. */
 const BRANDS = new Map<unknown, string>([

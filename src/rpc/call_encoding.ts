@@ -5,10 +5,9 @@
  * @module
  */
 import { encodeRequest } from "../codec/client_cbor.ts";
-import { DEFAULT_RULES, type ValueRules } from "../codec/cbor_writer.ts";
 import { toCommandError } from "../codec/command_errors.ts";
 import { toExactJson } from "../codec/json.ts";
-import { findLoss } from "../codec/value_loss.ts";
+import { LOSSLESS } from "../codec/value_loss.ts";
 import {
   checkInput,
   checkSize,
@@ -26,7 +25,6 @@ export interface EncodedCall {
   readonly length: number;
 }
 
-const LOSSLESS: ValueRules = { ...DEFAULT_RULES, findFault: findLoss };
 /** Where the input of a command is in a log entry. */
 const INPUT_PATH = [0, "input"];
 

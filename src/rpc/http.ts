@@ -126,7 +126,9 @@ function toRecord(
     : undefined;
   const last = lastHeaders.get(context);
   const isSame = texts !== undefined && texts.length === last?.texts.length &&
-    texts.every((it, at) => typeof it === "string" && it === last.texts[at]);
+    texts.every((text, at) =>
+      typeof text === "string" && text === last.texts[at]
+    );
   if (isSame) return last.record;
   const record = Object.fromEntries(
     [...new Headers(given)].filter(([name]) => !TRANSFER_HEADER.test(name)),

@@ -20,12 +20,7 @@
  * @module
  */
 import { type Batch, encodeBatch } from "../codec/batch.ts";
-import {
-  DEFAULT_RULES,
-  describePlace,
-  NotPlainError,
-  type ValueRules,
-} from "../codec/cbor_writer.ts";
+import { DEFAULT_RULES, type ValueRules } from "../codec/cbor_writer.ts";
 import { internalsOf } from "../contracts/machine_internals.ts";
 import {
   describeRefusal,
@@ -39,7 +34,7 @@ import {
 } from "../codec/cbor.ts";
 import { hasTooManyItems } from "../codec/cbor_scan.ts";
 import type { MemberId } from "../core/types.ts";
-import { actionError, messageOf, RaftError } from "../contracts/errors.ts";
+import { messageOf, RaftError } from "../contracts/errors.ts";
 import { describeFound } from "../util/describe_value.ts";
 import {
   readRequestHeader,
@@ -63,13 +58,9 @@ import {
   type SessionRef,
   sessionToTuple,
 } from "./session_ref.ts";
-import { containsBuffer, findLoss, isBuffer } from "../codec/value_loss.ts";
-import {
-  checkSize,
-  MAX_VALUE_BYTES,
-  MAX_VALUES,
-  TooLargeError,
-} from "../codec/value_size.ts";
+import { invalidCommand, toCommandError } from "../codec/command_errors.ts";
+import { containsBuffer, isBuffer, LOSSLESS } from "../codec/value_loss.ts";
+import { checkSize, MAX_VALUE_BYTES, MAX_VALUES } from "../codec/value_size.ts";
 
 /** Identifies the request that a leader executed to produce an effect. */
 export interface ExecutedRequest {
@@ -102,9 +93,6 @@ const LOG_SLABS: SlabSizes = {
   maxBytes: 16 * 1024,
   maxShared: 4 * 1024,
 };
-
-/** `apply` gets the decoded command under the type of the schema's output. */
-const LOSSLESS: ValueRules = { ...DEFAULT_RULES, findFault: findLoss };
 
 /** A schema may pass a `Buffer` through, but must not promise one to `apply`. */
 const NO_BUFFERS: ValueRules = {
@@ -411,30 +399,4 @@ function assertSession({ afterIndex, client, sequence }: SessionRef): void {
       `afterIndex must be a safe integer ≥ 0, not ${describeFound(afterIndex)}`,
     );
   }
-}
-
-function toCommandError(cause: unknown): RaftError {
-  if (cause instanceof TooLargeError) {
-    return new RaftError(
-      "tooLarge",
-      `Cannot propose: the command has ${cause.entryExcess}`,
-      { outcome: "notAppended" },
-    );
-  }
-  if (!(cause instanceof NotPlainError)) {
-    return invalidCommand(describeRefusal(cause), cause);
-  }
-  // The path begins with the command's position in the entry.
-  const place = describePlace(cause.path.slice(1));
-  return invalidCommand(
-    `${place} is ${cause.what}, expected plain data`,
-    cause,
-  );
-}
-
-function invalidCommand(what: string, cause?: unknown): RaftError {
-  return actionError("invalidCommand", "Cannot propose a command", what, {
-    outcome: "notAppended",
-    cause,
-  });
 }
