@@ -31,6 +31,10 @@ import { MAX_INPUT_VALUES, SizeMeter } from "./value_size.ts";
 
 /** The bits of a head that hold the type of its item. */
 const TYPE = 0xe0;
+/** V8 hashes only the length of a longer text, so such keys can all collide. */
+export const LONG_KEY_BYTES = 16_383;
+/** Comparing this many long keys with each other takes about 10 ms. */
+export const MAX_LONG_KEYS = 64;
 
 /**
  * Returns a value that shares no memory with `bytes`.
@@ -56,6 +60,7 @@ class ValueScanner {
   readonly #keys: KeyBudget;
   readonly #meter = new SizeMeter(Infinity, MAX_INPUT_VALUES);
   #at = 0;
+  #longKeyCount = 0;
 
   constructor(bytes: Uint8Array, maxKeys: number) {
     this.#bytes = bytes;
@@ -91,6 +96,27 @@ class ValueScanner {
     for (; count > 0; count--) this.#value(depth + 1);
   }
 
+  #collection(type: "Set" | "Map", depth: number): void {
+    if (depth === MAX_DEPTH) throw tooDeepError(depth);
+    let count = this.#head(type === "Set" ? ARRAY : MAP);
+    for (this.#keys.spend(type, count); count > 0; count--) {
+      const start = this.#at;
+      // Text with a lone surrogate has a tag.
+      const mayBeText = [TEXT, TAG].includes(this.#peek() & TYPE);
+      this.#value(depth + 1);
+      if (mayBeText) this.#countKeySince(start);
+      if (type === "Map") this.#value(depth + 1);
+    }
+  }
+
+  #countKeySince(start: number): void {
+    if (this.#at - start <= LONG_KEY_BYTES) return;
+    if (++this.#longKeyCount <= MAX_LONG_KEYS) return;
+    throw new RangeError(
+      `Found more than ${MAX_LONG_KEYS} keys of over ${LONG_KEY_BYTES} bytes. Send an array instead`,
+    );
+  }
+
   #record(depth: number): void {
     if (depth === MAX_DEPTH) throw tooDeepError(depth);
     const keys = new Set<unknown>();
@@ -101,6 +127,7 @@ class ValueScanner {
         fail("a key is not text", start);
       }
       this.#skip(this.#head(isRaw ? BYTES : TEXT));
+      this.#countKeySince(start);
       const key = this.#decodeSince(start);
       if (key === "__proto__") fail(`the key "__proto__"`, start);
       if (keys.has(key)) fail("a duplicate key", start);
@@ -118,9 +145,9 @@ class ValueScanner {
       case RAW_TEXT_TAG:
         return this.#skip(this.#head(BYTES));
       case TAG_OF.set:
-        return this.#items(this.#keyCount("Set", ARRAY), depth);
+        return this.#collection("Set", depth);
       case TAG_OF.map:
-        return this.#items(2 * this.#keyCount("Map", MAP), depth);
+        return this.#collection("Map", depth);
       case TAG_OF.date:
         this.#number();
         if (!isNaN(Number(this.#decodeSince(start)))) return;
@@ -151,12 +178,6 @@ class ValueScanner {
     if (value > (isNegative ? 2 ** 32 - 1 : Number.MAX_SAFE_INTEGER)) {
       fail("an integer is out of range", start);
     }
-  }
-
-  #keyCount(type: string, major: number): number {
-    const count = this.#head(major);
-    this.#keys.spend(type, count);
-    return count;
   }
 
   /** Reads the head of an item, and returns its value or length. */

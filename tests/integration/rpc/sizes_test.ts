@@ -114,6 +114,30 @@ describe("A client's input", () => {
     assertEquals(error.code, "tooLarge");
   });
 
+  test(
+    "may have few keys that V8 cannot hash",
+    undefined,
+    async ({ client }) => {
+      const { put } = client.commands;
+      const texts = (count: number) =>
+        Array.from({ length: count }, (_, at) => `${at}`.padStart(16_400));
+      const pairs = (count: number) =>
+        texts(count).map((it) => [it, 0] as const);
+      await put(new Map(texts(100).entries()));
+      for (
+        const create of [
+          (count: number) => new Set(texts(count)),
+          (count: number) => new Map(pairs(count)),
+          (count: number) => Object.fromEntries(pairs(count)),
+        ]
+      ) {
+        await put(create(64));
+        const error = await assertRejects(() => put(create(65)), RaftError);
+        assertMentions(error.message, "more than 64 keys");
+      }
+    },
+  );
+
   test("may have only 1 MiB as JSON", undefined, async ({ app }) => {
     const response = await app.request("/v1", {
       method: "POST",

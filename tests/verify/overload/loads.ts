@@ -6,7 +6,7 @@
  */
 import { AsyncLocalStorage } from "node:async_hooks";
 import { connect } from "../../../src/rpc/client.ts";
-import { MAX_JSON_BYTES, ROUTE } from "../../../src/rpc/protocol.ts";
+import { CBOR_TYPE, MAX_JSON_BYTES, ROUTE } from "../../../src/rpc/protocol.ts";
 import { present } from "../../support/present.ts";
 import { startHttp2Proxy } from "../../support/rpc/http2_proxy.ts";
 import { Consumer } from "../../support/rpc/inbox.ts";
@@ -593,6 +593,22 @@ export const LOADS: Readonly<Record<string, Load>> = {
       await sleep(SUSTAIN_MS);
     },
   },
+  "inputs:largest": {
+    expects: ["ok"],
+    runsAlone: true,
+    async run(it) {
+      const { commands } = connect<typeof newService>(
+        `http://${it.leader.rpc}`,
+        { headers: MALLORY },
+      );
+      for (
+        const input of ["x".repeat(8e6), "é".repeat(4e6), new Uint8Array(8e6)]
+      ) {
+        await commands.accept(input);
+        it.count("ok");
+      }
+    },
+  },
   "inputs:waiting": {
     expects: ["opened"],
     // Complete requests pile up behind slow queries.
@@ -623,6 +639,16 @@ export const LOADS: Readonly<Record<string, Load>> = {
         it.about(24),
         (caller) => it.post(ANONYMOUS, present(bodies[caller % bodies.length])),
       );
+    },
+  },
+  "anonymous:unfinished": {
+    expects: ["opened"],
+    async run(it) {
+      const headers = { ...ANONYMOUS, "content-type": CBOR_TYPE };
+      const text = requestText(ROUTE, headers, " ".repeat(8e6));
+      const bytes = new TextEncoder().encode(text.slice(0, -1));
+      await it.open(it.leader.rpc, it.about(100), () => bytes);
+      await sleep(SUSTAIN_MS);
     },
   },
   "anonymous:shared": {
