@@ -5,26 +5,37 @@
  * @module
  */
 import type { LogIndex } from "../../core/types.ts";
-import type { TrackedQuery } from "./machine_checks.ts";
 
-const originals = new Map<number | undefined, TrackedQuery>();
-let count = 0;
-
-/** Calls `send` with an input whose copies report to `original`. */
-export async function sendCopy<T>(
-  original: TrackedQuery,
-  send: (input: TrackedQuery) => Promise<T>,
-): Promise<T> {
-  const originalId = ++count;
-  originals.set(originalId, original);
-  try {
-    return await send({ ...original, originalId });
-  } finally {
-    originals.delete(originalId);
-  }
+/** A query, and the applied index at which the machine answered it. */
+export interface TrackedQuery {
+  readonly query: unknown;
+  readAt: LogIndex;
+  /** Set in a copy. */
+  readonly originalId?: number;
+  /** Set by a remote client, which gets this object in place of the answer. */
+  readonly isRemote?: boolean;
 }
 
-/** Records the index at which a machine has answered a query or its copy. */
-export function recordRead(query: TrackedQuery, index: LogIndex): void {
-  (originals.get(query.originalId) ?? query).readAt = index;
+export class CopiedQueries {
+  readonly #originals = new Map<number | undefined, TrackedQuery>();
+  #count = 0;
+
+  /** Calls `send` with an input whose copies report to `original`. */
+  async send<T>(
+    original: TrackedQuery,
+    send: (input: TrackedQuery) => Promise<T>,
+  ): Promise<T> {
+    const originalId = ++this.#count;
+    this.#originals.set(originalId, original);
+    try {
+      return await send({ ...original, originalId });
+    } finally {
+      this.#originals.delete(originalId);
+    }
+  }
+
+  /** Records the index at which a machine has answered a query or its copy. */
+  recordRead(query: TrackedQuery, index: LogIndex): void {
+    (this.#originals.get(query.originalId) ?? query).readAt = index;
+  }
 }

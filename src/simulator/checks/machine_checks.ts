@@ -18,16 +18,7 @@ import type { AnyMachine } from "../base/workload.ts";
 import type { CommittedLog } from "./logs.ts";
 import type { Oracle } from "./oracle.ts";
 import { MAX_VALUE_BYTES } from "../../codec/value_size.ts";
-
-/** A query, and the applied index at which the machine answered it. */
-export interface TrackedQuery {
-  readonly query: unknown;
-  readAt: LogIndex;
-  /** Set if the member copies the query. See `copied_queries.ts`. */
-  readonly originalId?: number;
-  /** Set by a remote client, which gets this object in place of the answer. */
-  readonly isRemote?: boolean;
-}
+import { CopiedQueries, type TrackedQuery } from "./copied_queries.ts";
 
 export type EntryEffect =
   /** The machine applied the command. */
@@ -75,6 +66,7 @@ const MAX_ANSWERS = 1_000;
 
 /** Compares the state machines of all members, also after restarts. */
 export class MachineChecks {
+  readonly copies: CopiedQueries = new CopiedQueries();
   readonly #committed: CommittedLog;
   /** Digest of the state after each index. */
   readonly #states = new Map<LogIndex, First<number>>();

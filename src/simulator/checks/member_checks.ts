@@ -28,7 +28,7 @@ import type { SimOptions } from "../options/options.ts";
 import { PromotionChecks } from "./conf_checks.ts";
 import { isQuorum } from "./conf_model.ts";
 import { LeaderStates, WitnessChecks } from "./leader_checks.ts";
-import type { TrackedQuery } from "./machine_checks.ts";
+import type { TrackedQuery } from "./copied_queries.ts";
 import type { MemberView } from "./member_view.ts";
 import type { Oracle } from "./oracle.ts";
 

@@ -17,7 +17,7 @@ import type { SimRandom } from "../base/prng.ts";
 import { fail } from "../base/violation.ts";
 import type { HistoryEntry, Operation, Outcome } from "../base/workload.ts";
 import type { Applied, CommandChecks } from "../checks/command_checks.ts";
-import type { TrackedQuery } from "../checks/machine_checks.ts";
+import type { TrackedQuery } from "../checks/copied_queries.ts";
 import type { GroupHandle } from "../checks/member_checks.ts";
 import type { SimGroup } from "../world/group.ts";
 import { machineError } from "../world/machine.ts";
@@ -344,7 +344,11 @@ export class SimClients {
       (handle, signal) =>
         this.#group.commands === undefined
           ? handle.read(tracked, { consistency, forward, signal })
-          : sendQuery(handle, tracked, { consistency, forward, signal }),
+          : sendQuery(this.#group, handle, tracked, {
+            consistency,
+            forward,
+            signal,
+          }),
     );
     const { marks, time } = this.#group;
     if (

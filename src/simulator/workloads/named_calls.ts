@@ -23,8 +23,7 @@ import {
   CallOrder,
   type TrackedCommand,
 } from "../checks/command_checks.ts";
-import { sendCopy } from "../checks/copied_queries.ts";
-import type { TrackedQuery } from "../checks/machine_checks.ts";
+import type { TrackedQuery } from "../checks/copied_queries.ts";
 import type { GroupHandle } from "../checks/member_checks.ts";
 import type { SimGroup } from "../world/group.ts";
 import type { SimMember } from "../world/member.ts";
@@ -168,6 +167,7 @@ async function sendCommand(
 
 /** Sends `tracked` as the input. `WatchedMachine` unwraps the query from it. */
 export function sendQuery(
+  { machines: { copies } }: SimGroup,
   handle: GroupHandle,
   tracked: TrackedQuery,
   options: ReadOptions,
@@ -176,7 +176,7 @@ export function sendQuery(
   const { query } = tracked;
   const method = isRecord(query) ? queries[String(query.name)] : undefined;
   if (method === undefined) return handle.read(tracked, options);
-  return sendCopy(tracked, (input) => toReply(method(input, options)));
+  return copies.send(tracked, (input) => toReply(method(input, options)));
 }
 
 /** Converts the outcome of a method back to the reply of the machine. */

@@ -16,7 +16,7 @@ import { parseHostOptions } from "../../host/settings.ts";
 import { MachineRunner } from "../../rsm/machine_runner.ts";
 import type { SimRandom } from "../base/prng.ts";
 import { expectSettled } from "../checks/call_deadlines.ts";
-import type { TrackedQuery } from "../checks/machine_checks.ts";
+import type { TrackedQuery } from "../checks/copied_queries.ts";
 import type { GroupHandle } from "../checks/member_checks.ts";
 import type { SimIdleLinks } from "../platform/idle_links.ts";
 import { SimClock, SimProcess } from "../platform/process.ts";

@@ -30,13 +30,12 @@ import type { SimRandom } from "../base/prng.ts";
 import { mix32 } from "../base/trace_hash.ts";
 import { fail } from "../base/violation.ts";
 import type { AnyMachine } from "../base/workload.ts";
-import { recordRead } from "../checks/copied_queries.ts";
+import type { TrackedQuery } from "../checks/copied_queries.ts";
 import {
   describeEntry,
   type EntryEffect,
   type MachineRun,
   type StateDigest,
-  type TrackedQuery,
 } from "../checks/machine_checks.ts";
 import type { MemberView } from "../checks/member_view.ts";
 import type { SimProcess } from "../platform/process.ts";
@@ -257,7 +256,7 @@ export class WatchedMachine
     const { appliedIndex: readAt = 0, isReplaying = false } = this.#runner ??
       {};
     const tracked = "input" in given ? given.input : given;
-    recordRead(tracked, readAt);
+    this.#group.machines.copies.recordRead(tracked, readAt);
     if (at !== undefined) {
       const index = Math.max(readAt, this.appliedIndex ?? 0);
       this.#group.feed.queried(index, at.cursor);

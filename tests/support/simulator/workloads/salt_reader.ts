@@ -29,7 +29,7 @@ export function startSaltReader(
     const reply = await connections.call(
       member,
       "read",
-      (handle, signal) => sendQuery(handle, tracked, { signal }),
+      (handle, signal) => sendQuery(group, handle, tracked, { signal }),
     );
     // Only the last release has the field.
     const salt = reply.outcome === "ok" && (reply.value as Reply).value;
