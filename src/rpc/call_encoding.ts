@@ -7,7 +7,6 @@
 import { encodeRequest } from "../codec/client_cbor.ts";
 import { toCommandError } from "../codec/command_errors.ts";
 import { toExactJson } from "../codec/json.ts";
-import { LOSSLESS } from "../codec/value_loss.ts";
 import {
   checkInput,
   checkSize,
@@ -35,7 +34,7 @@ export function encodeCommand(call: NamedCall): EncodedCall {
     bytes = checkSize(call.input, Infinity, MAX_INPUT_VALUES);
     // Only the member knows its `maxEntryBytes`.
     if (bytes <= MAX_VALUE_BYTES) {
-      return withInput(call, encodeRequest(call.input, LOSSLESS, INPUT_PATH));
+      return withInput(call, encodeRequest(call.input, INPUT_PATH));
     }
   } catch (cause) {
     throw toCommandError(cause);
