@@ -183,6 +183,31 @@ for (const kind of ["sharing", "client"] as const) {
 }
 
 describe("The commands of a request that has failed", () => {
+  test(
+    "are not overtaken by the next request if only the first has run",
+    async (world) => {
+      let hasFailed = false;
+      world.members.forEach((member, at) => {
+        const rpc = rpcApp(member, {
+          ...OPTIONS,
+          authorize(call) {
+            if (call.input !== 10 || hasFailed) return OPTIONS.authorize(call);
+            hasFailed = true;
+            throw new Error("The user database is down");
+          },
+        });
+        world.apps[at] = new Hono().route("/rpc", rpc);
+      });
+      const { add } = world.sharing({
+        fetch: (url, init) => sleep(20).then(() => world.fetch(url, init)),
+      }).commands;
+      await add(0);
+      const calls = [add(1), add(10), sleep(5).then(() => add(100))];
+      assertEquals(await Promise.all(calls), [1, 11, 111]);
+    },
+    DEFAULTS,
+  );
+
   test("keep their own errors from an earlier attempt", async (world) => {
     world.members.forEach((member, at) => {
       const rpc = rpcApp(member, { ...OPTIONS, expose: ["total"] });

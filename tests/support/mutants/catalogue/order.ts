@@ -36,6 +36,7 @@ const BUGS: readonly Bug[] = [
   {
     id: "truncated-batch-continues-chain",
     what: "the next request overtakes the calls that a member has left out",
+    tests: ["tests/integration/rpc/order_test.ts"],
     patches: [{
       find: `blockedAt < 0 && callers.size === 1`,
       replace: `callers.size === 1`,
