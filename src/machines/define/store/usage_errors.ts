@@ -7,6 +7,7 @@
  *
  * @module
  */
+import { isObject } from "../../../util/is_object.ts";
 
 const PUBLIC_MESSAGE = Symbol("publicMessage");
 
@@ -29,5 +30,6 @@ function publish<E>(error: E, value: string): E {
 
 /** Returns `undefined` for the exceptions of an application. */
 export function publicMessageOf(thrown: unknown): string | undefined {
-  return Reflect.get(Object(thrown), PUBLIC_MESSAGE);
+  const message = isObject(thrown) ? thrown[PUBLIC_MESSAGE] : undefined;
+  return typeof message === "string" ? message : undefined;
 }
