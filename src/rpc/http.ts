@@ -66,6 +66,8 @@ export interface HttpContext {
   /** Returns the pools in which a new stream needs a slot. */
   readonly findPools?: () => readonly StreamPool[];
   readonly headers: ConnectOptions["headers"];
+  /** The names and values of the latest headers, and their converted form. */
+  lastHeaders?: { readonly texts: unknown[]; readonly record: HeaderRecord };
   /**
    * Which calls may share a request: those of the same `task` or `microtask`
    * queue, or `none` if equal headers do not imply the same caller.
@@ -90,12 +92,6 @@ const PROXY_CODES: Readonly<Record<number, RaftErrorCode>> = {
   413: "tooLarge",
   429: "overloaded",
 };
-
-/** The names and values that each client was last given, and what they became. */
-const lastHeaders = new WeakMap<
-  HttpContext,
-  { readonly texts: readonly unknown[]; readonly record: HeaderRecord }
->();
 
 /** Rejects with a {@linkcode LocalError}, or with the reason of the signal. */
 export async function readHeaders(
@@ -124,7 +120,7 @@ function toRecord(
   const texts = isPlainObject(given)
     ? [...Object.keys(given), ...Object.values(given)]
     : undefined;
-  const last = lastHeaders.get(context);
+  const last = context.lastHeaders;
   const isSame = texts !== undefined && texts.length === last?.texts.length &&
     texts.every((text, at) =>
       typeof text === "string" && text === last.texts[at]
@@ -133,7 +129,7 @@ function toRecord(
   const record = Object.fromEntries(
     [...new Headers(given)].filter(([name]) => !TRANSFER_HEADER.test(name)),
   );
-  if (texts) lastHeaders.set(context, { texts, record });
+  if (texts) context.lastHeaders = { texts, record };
   return record;
 }
 
