@@ -11,8 +11,8 @@ import {
   encodeCborBorrowed,
 } from "../codec/cbor.ts";
 import { checkOptions } from "../codec/options.ts";
-import { checkSize, MAX_VALUES } from "../codec/value_size.ts";
-import { isRaftError, RaftError } from "../contracts/errors.ts";
+import { checkSize, classifyRefusal, MAX_VALUES } from "../codec/value_size.ts";
+import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import {
   type CallNames,
   type NamedCall,
@@ -27,7 +27,6 @@ import { refusedByLeader } from "../host/writes/proposal_errors.ts";
 import type { Committed, ReadOptions, WaitOptions } from "../host/options.ts";
 import type { RpcOperation } from "../rpc/calls.ts";
 import {
-  copyInput,
   type RemoteCommandOptions,
   SessionSource,
   toCommand,
@@ -251,9 +250,10 @@ class DurableCalls {
     return { signal, deadline: this.#context.clock.now() + timeoutMs };
   }
 
+  /** Keeps retries identical even if the caller mutates the input. */
   #copy<T>(input: T, outcome?: "notAppended"): T {
     const { maxInputBytes, names } = this.#context;
-    return copyInput(() => {
+    try {
       // A Worker may pass on a request's JSON, which must not reach `$repair`.
       const isNamedCall = names !== undefined && isObject(input);
       if (isNamedCall && `${input.name}`.startsWith("$")) {
@@ -261,6 +261,9 @@ class DurableCalls {
       }
       checkSize(input, maxInputBytes, MAX_VALUES);
       return decodeOwnCbor(encodeCborBorrowed(input, Infinity)) as T;
-    }, outcome);
+    } catch (cause) {
+      const message = `Cannot send the input to a member: ${messageOf(cause)}`;
+      throw new RaftError(classifyRefusal(cause), message, { cause, outcome });
+    }
   }
 }

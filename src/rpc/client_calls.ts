@@ -6,12 +6,6 @@
  */
 import * as z from "zod/mini";
 import { checkOptions } from "../codec/options.ts";
-import { classifyRefusal } from "../codec/value_size.ts";
-import {
-  messageOf,
-  type ProposalOutcome,
-  RaftError,
-} from "../contracts/errors.ts";
 import { checkTextOption, type NamedCall } from "../contracts/named_calls.ts";
 import type { LogIndex } from "../core/types.ts";
 import { WAIT_OPTIONS } from "../host/calls/call_options.ts";
@@ -40,21 +34,6 @@ export function toCommand(
   checkTextOption(call, options, "idempotencyKey", "notAppended");
   const { idempotencyKey } = options;
   return idempotencyKey === undefined ? call : { ...call, idempotencyKey };
-}
-
-/**
- * Copies an input, so that retries are identical even if the caller mutates it.
- */
-export function copyInput<T>(copy: () => T, outcome?: ProposalOutcome): T {
-  try {
-    return copy();
-  } catch (cause) {
-    throw new RaftError(
-      classifyRefusal(cause),
-      `Cannot send the input to a member: ${messageOf(cause)}`,
-      { cause, outcome },
-    );
-  }
 }
 
 /** Provides the name and the `afterIndex` of each new session. */
