@@ -5,7 +5,12 @@
  * @module
  */
 import { viewOf } from "../util/bytes.ts";
-import { LONG_BIGINT_TAG, RAW_TEXT_TAG, TAG_OF } from "./cbor_writer.ts";
+import {
+  FLOAT64,
+  LONG_BIGINT_TAG,
+  RAW_TEXT_TAG,
+  TAG_OF,
+} from "./cbor_writer.ts";
 import { MAX_VALUES } from "./value_size.ts";
 
 /** Limits for an untrusted CBOR item. */
@@ -15,8 +20,6 @@ export interface CborLimits {
   /** Maximum number of items, including arrays. */
   readonly maxItems: number;
 }
-
-const FLOAT64 = 0xfb;
 
 /**
  * Checks that `bytes` is exactly one CBOR item within the limits. Accepts

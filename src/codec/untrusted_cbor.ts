@@ -54,7 +54,7 @@ export function viewUntrusted(bytes: Uint8Array, maxKeys: number): unknown {
   return decodeCbor(bytes);
 }
 
-/** Takes time for each value, but not for the length of a text or of bytes. */
+/** Its cost depends on the number of values, not on the length of strings. */
 class ValueScanner {
   readonly #bytes: Uint8Array;
   readonly #keys: KeyBudget;
@@ -81,7 +81,7 @@ class ValueScanner {
       case TEXT:
         return this.#skip(this.#head(head & TYPE));
       case ARRAY:
-        return this.#items(this.#head(ARRAY), depth);
+        return this.#array(this.#head(ARRAY), depth);
       case MAP:
         return this.#record(depth);
       case TAG:
@@ -91,7 +91,7 @@ class ValueScanner {
     }
   }
 
-  #items(count: number, depth: number): void {
+  #array(count: number, depth: number): void {
     if (depth === MAX_DEPTH) throw tooDeepError(depth);
     for (; count > 0; count--) this.#value(depth + 1);
   }

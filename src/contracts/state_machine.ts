@@ -429,7 +429,7 @@ export function invalidInput(name: string, cause: unknown): RaftError {
 }
 
 /** Returns the issues of a schema's error, as many as fit in a log entry. */
-export function listIssues(cause: unknown): InputIssue[] | undefined {
+function listIssues(cause: unknown): InputIssue[] | undefined {
   const { issues } = isObject(cause) ? cause : {};
   if (!Array.isArray(issues)) return undefined;
   const toText = (value: unknown) => messageOf(value).slice(0, 200);

@@ -1,8 +1,8 @@
 /**
  * Decides where the pages of one call end, so that the call can return them.
  *
- * Nobody knows yet what the handler will do with a page, so each row is counted as
- * if it were returned, and in a command also rewritten. Like steps, these counts
+ * The handler's use of a page is not known in advance, so each row is counted as if
+ * it were returned, and in a command also rewritten. Like steps, these counts
  * depend only on the data and on what the handler has done.
  *
  * @module
@@ -10,9 +10,9 @@
 import { PRICE, type WorkBudget } from "./work_budget.ts";
 
 /**
- * The fraction of what is left of each limit that one page may take. The rest is
- * for the handler and its later pages. It is below one half, from which a call
- * causes a warning.
+ * The fraction of each remaining limit that one page may take. The rest is for the
+ * handler and its later pages. It is below one half, because a call that uses half
+ * of a limit causes a warning.
  */
 export const PAGE_SHARE = 0.45;
 /**
@@ -29,7 +29,7 @@ interface Amounts {
 }
 
 /** The size of a key and its row. */
-export interface EntrySize {
+interface EntrySize {
   readonly keyLength: number;
   readonly rowBytes: number;
   /** Includes the key and the pair. */
@@ -57,7 +57,7 @@ export class PageBudget {
    * returns false if the page is full. The first entry always fits, so that a walk
    * advances.
    *
-   * @param indexCount Of the table, if the call can write to it.
+   * @param indexCount The number of the table's indexes, if the call can write.
    */
   open(indexCount: number | undefined): (entry: EntrySize) => boolean {
     const claimed = this.#claimed;
