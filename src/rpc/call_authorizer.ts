@@ -109,8 +109,6 @@ interface RoutedRequest {
 type WatchFields = Partial<Omit<Fields, "type">> & { type: "watch" };
 
 export const WATCH = "$watch";
-/** A longer request is not streamed, because `LargeBodies` would stop counting it. */
-const MAX_STREAMABLE_LENGTH = MAX_SHARED_CBOR_BYTES;
 
 /** The client retries a call for which `authorize` has thrown. */
 const NOT_AUTHORIZED: Result = {
@@ -155,8 +153,9 @@ export class CallAuthorizer {
   ): Promise<PendingDecisions> {
     const { budget, clock } = this.#host;
     const { calls, hints, once, timeoutMs = Infinity, type } = fields;
+    // A longer request is not streamed, because `LargeBodies` would stop counting it.
     const isStreamable = (type === "live" || hints?.acceptsParts === true) &&
-      length <= MAX_STREAMABLE_LENGTH;
+      length <= MAX_SHARED_CBOR_BYTES;
     const hasDeadline = isStreamable || calls.length > 1;
     const pending = new PendingDecisions({
       clock,

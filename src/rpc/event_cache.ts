@@ -27,7 +27,7 @@ interface CachedEntry {
   readonly index: LogIndex;
   readonly historyId: string | null;
   /** True if the events keep their `undefined` properties and null prototypes. */
-  readonly isExact: boolean;
+  readonly isTyped: boolean;
   /** The cached entries of the same member, in the same format. */
   readonly siblings: Map<LogIndex, CachedEntry>;
   /** An event is cleared when it has been encoded. */
@@ -40,9 +40,9 @@ interface CachedEntry {
 export function formatEvent(
   head: string,
   data: unknown,
-  isExact = false,
+  isTyped = false,
 ): string {
-  const json = isExact ? toTypedJson(data) : toJson(data);
+  const json = isTyped ? toTypedJson(data) : toJson(data);
   return `${head}\ndata: ${JSON.stringify(json)}\n\n`;
 }
 
@@ -53,7 +53,7 @@ export function formatEvent(
  */
 export class EventCache {
   readonly #plainByFeed = new WeakMap<object, Map<LogIndex, CachedEntry>>();
-  readonly #exactByFeed = new WeakMap<object, Map<LogIndex, CachedEntry>>();
+  readonly #typedByFeed = new WeakMap<object, Map<LogIndex, CachedEntry>>();
   /** All cached entries, the least recently used first. */
   readonly #entries = new Set<CachedEntry>();
   #bytes = 0;
@@ -65,15 +65,15 @@ export class EventCache {
   read(
     feed: object,
     source: FeedEntry,
-    isExact: boolean,
+    isTyped: boolean,
   ): Iterable<Uint8Array> {
     const { historyId, index, size, skipped } = source;
-    const byFeed = isExact ? this.#exactByFeed : this.#plainByFeed;
+    const byFeed = isTyped ? this.#typedByFeed : this.#plainByFeed;
     const siblings = byFeed.get(feed) ?? new Map<LogIndex, CachedEntry>();
     let entry = siblings.get(index);
     if (entry === undefined) {
       const events = [...source.decode()];
-      const place = { index, historyId, isExact, siblings };
+      const place = { index, historyId, isTyped, siblings };
       entry = { ...place, events, parts: [], bytes: 0 };
       byFeed.set(feed, siblings.set(index, entry));
       this.#grow(entry, ENTRY_BYTES + (events.length > PART_EVENTS ? size : 0));
@@ -109,10 +109,10 @@ export class EventCache {
   }
 
   #encode(entry: CachedEntry, start: number): Uint8Array[] {
-    const { events, historyId, index, isExact } = entry;
+    const { events, historyId, index, isTyped } = entry;
     const end = start + PART_EVENTS;
     const texts = toFeedItems(historyId, index, events, start, end)
-      .map(({ cursor, event }) => formatEvent(`id: ${cursor}`, event, isExact));
+      .map(({ cursor, event }) => formatEvent(`id: ${cursor}`, event, isTyped));
     const bytes = utf8.encode(texts.join(""));
     events.fill(undefined, start, end);
     this.#grow(entry, bytes.length);

@@ -97,7 +97,7 @@ export class RemoteFeeds {
     pipe?: FeedPipe,
   ): Response {
     const query = new URL(request.url).searchParams;
-    const isExact = query.has("exact");
+    const isTyped = query.has("exact");
     let after = request.headers.get("last-event-id") ?? query.get("after");
     if (after !== null && parseCursor(after) === undefined) {
       throw invalid("`after` is not the cursor of an event or a query");
@@ -111,7 +111,7 @@ export class RemoteFeeds {
         return `event: start\nid: ${after}`;
       },
       send: (write, signal) =>
-        this.#sendEvents(member, { after, isExact }, write, signal),
+        this.#sendEvents(member, { after, isTyped }, write, signal),
     }, pipe);
   }
 
@@ -214,12 +214,12 @@ export class RemoteFeeds {
 
   async #sendEvents(
     { feed }: FeedMember,
-    { after, isExact }: { after: string | null; isExact: boolean },
+    { after, isTyped }: { after: string | null; isTyped: boolean },
     write: WriteEvents,
     signal: AbortSignal,
   ): Promise<void> {
     const from = { ...parseCursor(after) as Cursor, skipsReplay: false };
-    const read = (entry: FeedEntry) => [this.#cache.read(feed, entry, isExact)];
+    const read = (entry: FeedEntry) => [this.#cache.read(feed, entry, isTyped)];
     const pause = () => this.#pause(signal);
     for await (const page of feed.read(from, signal, { read, pause })) {
       const chunks = coalesce(page);

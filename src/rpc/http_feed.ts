@@ -30,7 +30,7 @@ export async function* follow<E>(
     if (hasConnected) await untilVisible(signal);
     const timeoutMs = hasConnected ? Infinity : TIMEOUT_MS;
     const turn = await takeTurn(context, signal, timeoutMs);
-    // `exact` keeps the `undefined` properties of events.
+    // `exact` keeps the `undefined` properties and null prototypes of events.
     const query = new URLSearchParams({ exact: "" });
     if (after !== undefined) query.set("after", after);
     const messages = openStream(context, failover, {

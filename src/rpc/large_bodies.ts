@@ -33,6 +33,7 @@ export const STALLED_MS = 1_000;
  */
 const DIGEST_BYTES = 24;
 
+/** `exactJson` keeps `undefined` properties, and `typedJson` also null prototypes. */
 const TO_JSON = {
   json: toJson,
   exactJson: toExactJson,
@@ -79,10 +80,10 @@ export class LargeBodies {
     status: number,
     body: ResponseBody,
     caller: string,
-    isCbor: boolean,
+    wantsCbor: boolean,
   ): Response {
-    const bytes = this.encode(body, caller, isCbor ? "cbor" : "json");
-    const headers: Record<string, string> = isCbor
+    const bytes = this.encode(body, caller, wantsCbor ? "cbor" : "json");
+    const headers: Record<string, string> = wantsCbor
       ? { "content-type": CBOR_TYPE }
       : {};
     if (bytes.length <= SMALL_BYTES) {
@@ -102,9 +103,7 @@ export class LargeBodies {
       throw overloaded();
     }
     if (format === "cbor") return encodeCbor(body);
-    return utf8.encode(
-      encodeBody(body, TO_JSON[format]),
-    );
+    return utf8.encode(encodeBody(body, TO_JSON[format]));
   }
 
   /** Counts a large part of a response until it has been read or cancelled. */

@@ -36,7 +36,7 @@ interface LiveRequest extends Fields {
   readonly pending: PendingDecisions;
   /** The identity whose share of the limits the stream uses. */
   readonly caller: string;
-  /** The length of the request body, in characters. */
+  /** The length of the request body, in characters or bytes. */
   readonly length: number;
 }
 
@@ -55,11 +55,7 @@ export function streamResults(
   const answered = new Set<number>();
   const encoding = isCbor ? "typedJson" : hints?.isExact ? "exactJson" : "json";
   const encode = async (result: Result, at: number) => {
-    const json = large.encode(
-      result,
-      caller,
-      encoding,
-    );
+    const json = large.encode(result, caller, encoding);
     const digest = await large.digest(json, caller);
     // Send a ping before the first result. Until a whole event arrives, the
     // client keeps trying other members, whose downloads would compete on a

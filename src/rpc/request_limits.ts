@@ -18,53 +18,42 @@ import { MAX_JSON_BYTES } from "./protocol.ts";
  */
 const ENVELOPE_BYTES = 64 << 10;
 
-export interface CallLimits {
+interface CallLimits {
   /** For named groups, the highest value that any of them may have. */
   readonly maxEntryBytes: number;
   readonly isNamed: boolean;
   readonly hasQueries: boolean;
 }
 
-export class RequestLimits {
-  readonly #reader: BodyReader;
-  readonly #maxCborBytes: number;
-  readonly #cborExcess: string;
+/** Returns CBOR as bytes, and anything else as text. Throws like `BodyReader`. */
+export type ReadRequest = (request: Request) => Promise<string | Uint8Array>;
 
-  constructor(
-    reader: BodyReader,
-    { hasQueries, isNamed, maxEntryBytes }: CallLimits,
-  ) {
-    const queryBytes = hasQueries ? MAX_QUERY_BYTES : 0;
-    this.#reader = reader;
-    this.#maxCborBytes = Math.max(maxEntryBytes, queryBytes) + ENVELOPE_BYTES;
-    const option = `${isNamed ? "the highest possible " : ""}maxEntryBytes`;
-    this.#cborExcess = `its input is over the limit of ${
-      formatBytes(maxEntryBytes)
-    } for a command (${option}), or ${
-      formatBytes(MAX_QUERY_BYTES)
-    } for a query`;
-    reader.makeRoomFor(this.#maxCborBytes);
-  }
-
-  /**
-   * Returns CBOR as bytes, and anything else as text.
-   *
-   * @throws {RaftError} Like {@linkcode BodyReader.text}.
-   */
-  async read(request: Request): Promise<string | Uint8Array> {
+export function createRequestReader(
+  reader: BodyReader,
+  { hasQueries, isNamed, maxEntryBytes }: CallLimits,
+): ReadRequest {
+  const queryBytes = hasQueries ? MAX_QUERY_BYTES : 0;
+  const maxCborBytes = Math.max(maxEntryBytes, queryBytes) + ENVELOPE_BYTES;
+  reader.makeRoomFor(maxCborBytes);
+  return async (request) => {
     const isCbor = hasCborBody(request);
     try {
       return isCbor
-        ? await this.#reader.bytes(request, this.#maxCborBytes)
-        : await this.#reader.text(request, MAX_JSON_BYTES);
+        ? await reader.bytes(request, maxCborBytes)
+        : await reader.text(request, MAX_JSON_BYTES);
     } catch (error) {
       if (!isRaftError(error, "tooLarge")) throw error;
+      const option = `${isNamed ? "the highest possible " : ""}maxEntryBytes`;
       const why = isCbor
-        ? this.#cborExcess
+        ? `its input is over the limit of ${
+          formatBytes(maxEntryBytes)
+        } for a command (${option}), or ${
+          formatBytes(MAX_QUERY_BYTES)
+        } for a query`
         : `it has more than ${
           formatBytes(MAX_JSON_BYTES)
         } of JSON. Only connect can send as much as maxEntryBytes allows`;
       throw new RaftError("tooLarge", `Cannot read the request: ${why}`);
     }
-  }
+  };
 }

@@ -237,11 +237,11 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "all calls of a request run under the first one's identity",
     tests: SIMULATED,
     patches: [{
-      find: `calls.run(admissions, fields, isCbor)`,
+      find: `calls.run(admissions, fields, wantsCbor)`,
       replace: `calls.run(
           admissions.map((it) => isAdmitted(it) ? { ...it, caller } : it),
           fields,
-          isCbor,
+          wantsCbor,
         )`,
     }],
   },
