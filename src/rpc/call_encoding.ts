@@ -1,6 +1,6 @@
 /**
- * Encodes the input of a call once, when the call is made. So retries are
- * identical, and an input is kept or refused as on a member.
+ * Encodes the input of a call when the call is made, so that retries are identical.
+ * It accepts and refuses the same inputs as a member.
  *
  * @module
  */

@@ -27,8 +27,8 @@ import {
   type RequestEnd,
 } from "./shared_request.ts";
 
-/** What a lane needs of its client. */
-export interface LaneContext {
+/** What a lane needs from its client. */
+interface LaneContext {
   readonly clock: Clock;
   readonly oldMembers: OldMembers;
   readonly sessions: SessionSource;
@@ -58,13 +58,12 @@ interface AbandonedRequest {
   readonly session: RequestSession;
 }
 
-/** With the next limit, this bounds what a broken chain must send again. */
+/** These two limits bound what a broken chain resends. One request always fits. */
 const MAX_IN_FLIGHT = MAX_CANCELS;
-/** A single request may exceed this. */
 const MAX_IN_FLIGHT_BYTES = 4 << 20;
 /** A request ends within this time after its deadline, unless it was cancelled. */
 const GRACE_MS = 1_000;
-const FIRST_NEEDED_MS = 500;
+const FIRST_MARGIN_MS = 500;
 const MAX_ABANDONED = 10_000;
 
 /** The lanes of a client. A lane exists only while it has unsettled commands. */
@@ -85,7 +84,7 @@ export class CommandLanes {
   }
 }
 
-/** Outlasts the lanes, whose successors must cancel these requests. */
+/** Outlives a lane, because the next lane with its headers must cancel these. */
 class AbandonedRequests {
   #requests: AbandonedRequest[] = [];
 
@@ -118,11 +117,11 @@ class Lane {
   #newest: LaneEntry | undefined;
   #sequence = 0;
   /**
-   * The most requests in flight. It shrinks when the chain breaks, or resent
-   * requests could keep an overloaded member from recovering.
+   * The limit on requests in flight. It shrinks when the chain breaks, because
+   * resent requests could keep an overloaded member from recovering.
    */
   #window = MAX_IN_FLIGHT;
-  /** The requests in a row that have failed at the head of the lane. */
+  /** The number of consecutive failures at the head of the lane. */
   #failureCount = 0;
 
   constructor(
@@ -148,7 +147,7 @@ class Lane {
   }
 
   /** Replaces some entries with new requests, and lets the next one go. */
-  #splice(at: number, count: number, requests: RemoteCall[][] = []): void {
+  #splice(at: number, count: number, requests: RemoteCall[][]): void {
     const added = requests.map((calls) => ({ calls, wake: noop }));
     const removed = this.#entries.splice(at, count, ...added);
     if (removed.includes(this.#newest as LaneEntry)) this.#newest = undefined;
@@ -162,7 +161,7 @@ class Lane {
   #findNext(): LaneEntry | undefined {
     const entries = this.#entries;
     if (!entries[0]?.place) return entries[0];
-    if (this.#context.oldMembers.hasMetLately) return;
+    if (this.#context.oldMembers.isAnyKnown) return;
     const at = this.#newest ? entries.indexOf(this.#newest) + 1 : Infinity;
     const next = entries[at];
     if (next === undefined || next.place || at >= this.#window) return;
@@ -187,17 +186,17 @@ class Lane {
       const woken = new Promise<void>((wake) => entry.wake = wake);
       await within(woken, Math.max(0, ms), { clock }).catch(noop);
       const leftMs = deadlineOf(entry) - clock.now();
-      if (leftMs <= this.#neededMs) return this.#expire(entry);
+      if (leftMs <= this.#marginMs) return this.#expire(entry);
     }
     await this.#send(entry);
   }
 
   /**
-   * The time that a request which has waited must have left. It grows with each
-   * failure, or a long queue would only ever send requests that are about to expire.
+   * A queued request expires if it has less time left. The margin grows with each
+   * failure. Otherwise, a long queue would send only requests that are about to expire.
    */
-  get #neededMs(): number {
-    const ms = FIRST_NEEDED_MS * (2 ** (this.#failureCount - 1) - 1);
+  get #marginMs(): number {
+    const ms = FIRST_MARGIN_MS * (2 ** (this.#failureCount - 1) - 1);
     return Math.max(0, Math.min(ms, TIMEOUT_MS / 2));
   }
 
@@ -238,8 +237,8 @@ class Lane {
       return this.#abandon(entry);
     }
     if (isServed && cancels) this.#abandoned.delete(cancels);
-    // Without a broken chain to blame, the first call is what the member could
-    // not take. Alone, it gets its own error.
+    // If an unchained request ran nothing, the member has refused its first call.
+    // Resend that call alone, so that it gets its own error.
     const aloneCount = servedCount === 0 && after === undefined ? 1 : 0;
     const { split } = this.#context;
     this.#replace(entry, [

@@ -1,8 +1,8 @@
 /**
  * Keeps commands in the order of their calls while a `headers` function runs.
  *
- * A command's user is unknown until its headers are ready. So later commands
- * wait for it only briefly, and it fails if one of its own user has gone first.
+ * A command's user is unknown until its headers are ready, so later commands wait
+ * for it only briefly. It fails if a command with equal headers has overtaken it.
  *
  * @module
  */
@@ -37,7 +37,7 @@ export class HeaderOrder {
   /**
    * Resolves like `reading`, after the earlier calls of this method.
    *
-   * @throws {RaftError} `timeout` if a later call has had the same headers.
+   * @throws {RaftError} `timeout` if a call with equal headers has overtaken it.
    */
   async wait<T extends { readonly headersKey: string }>(
     call: SentCall,

@@ -18,7 +18,7 @@ const REMEMBER_MS = 60_000;
 
 export class OldMembers {
   readonly #clock: Clock;
-  /** When each address has last refused CBOR. */
+  /** When each address last refused CBOR. */
   readonly #refusedAt = new Map<string, number>();
   #lastRefusedAt = -Infinity;
 
@@ -27,7 +27,7 @@ export class OldMembers {
   }
 
   /** True if a request may reach a member that ignores its `Order`. */
-  get hasMetLately(): boolean {
+  get isAnyKnown(): boolean {
     return this.#isRecent(this.#lastRefusedAt);
   }
 
@@ -42,7 +42,8 @@ export class OldMembers {
     send: SendBody,
     untilFirst?: Promise<void>,
   ): Promise<Response | RaftError> {
-    // A load balancer may still find a new member for what JSON cannot carry.
+    // A request that is too large for JSON is sent as CBOR anyway, because a load
+    // balancer may pass it to a new member.
     let json = this.#isRecent(this.#refusedAt.get(address))
       ? toJsonRequest(body)
       : undefined;
