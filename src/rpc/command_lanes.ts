@@ -186,7 +186,7 @@ class Lane {
       const woken = new Promise<void>((wake) => entry.wake = wake);
       await within(woken, Math.max(0, ms), { clock }).catch(noop);
       const leftMs = deadlineOf(entry) - clock.now();
-      if (leftMs <= this.#marginMs) return this.#expire(entry);
+      if (leftMs <= this.#marginOf(entry)) return this.#expire(entry);
     }
     await this.#send(entry);
   }
@@ -194,10 +194,12 @@ class Lane {
   /**
    * A queued request expires if it has less time left. The margin grows with each
    * failure. Otherwise, a long queue would send only requests that are about to expire.
+   * It leaves each call at least half of its time.
    */
-  get #marginMs(): number {
+  #marginOf({ calls }: LaneEntry): number {
+    const { timeoutMs } = calls[0] as RemoteCall;
     const ms = FIRST_MARGIN_MS * (2 ** (this.#failureCount - 1) - 1);
-    return Math.max(0, Math.min(ms, TIMEOUT_MS / 2));
+    return Math.max(0, Math.min(ms, TIMEOUT_MS / 2, timeoutMs / 2));
   }
 
   async #send(entry: LaneEntry): Promise<void> {

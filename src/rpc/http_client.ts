@@ -139,6 +139,7 @@ async function enqueue(
       headers,
       consistency,
       deadline,
+      timeoutMs,
       signal,
       shareKey: isCommand
         ? headersKey

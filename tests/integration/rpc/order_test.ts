@@ -152,6 +152,27 @@ for (const kind of ["sharing", "client"] as const) {
       DEFAULTS,
     );
 
+    test("get their time however many were aborted", async (world) => {
+      const { add } = world[kind]({
+        fetch: (url, init) => sleep(50).then(() => world.fetch(url, init)),
+      }).commands;
+      await add(0);
+      for (const count of range(12)) {
+        const ends = range(count).map(() => new AbortController());
+        const aborted = [];
+        for (const { signal } of ends) {
+          aborted.push(add(0, { signal }).catch(() => {}));
+          await sleep(10);
+          ends[aborted.length - 2]?.abort();
+        }
+        const adding = add(1, { timeoutMs: 1_000 });
+        await sleep(10);
+        ends.at(-1)?.abort();
+        assertEquals(await adding, count);
+        await Promise.all(aborted);
+      }
+    }, DEFAULTS);
+
     test("keep their order while their headers are fetched", async (world) => {
       const random = seededRandom(1);
       const headers = () => sleep(random() * 90).then(() => ({ user: "ada" }));
@@ -226,5 +247,19 @@ describe("The commands of a request that has failed", () => {
       ),
     );
     assertMatch(`${messages}`, /^Cannot call add: .*,Cannot call echo: /);
+  }, DEFAULTS);
+});
+
+describe("An order in a request without a session", () => {
+  test("lets no reader write to the log", async ({ post }) => {
+    const query = { type: "query", calls: [{ name: "total" }] };
+    await post({ name: "add", input: 0 });
+    const { index } = await post(query);
+    const cancels = [{ nonce: "a", afterIndex: index }];
+    const hints = { order: { lane: 1, sequence: 0, cancels } };
+    for (const body of [query, { name: "total" }]) {
+      assertEquals((await post({ ...body, hints })).status, 200);
+    }
+    assertEquals((await post(query)).index, index);
   }, DEFAULTS);
 });
