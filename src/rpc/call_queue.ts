@@ -6,7 +6,7 @@
  */
 import { getOrAdd } from "../util/maps.ts";
 import { CommandLanes } from "./command_lanes.ts";
-import { MAX_SHARED_CALLS, MAX_SHARED_LENGTH } from "./protocol.ts";
+import { MAX_SHARED_CALLS, MAX_SHARED_LENGTH, TIMEOUT_MS } from "./protocol.ts";
 import {
   type LanePlace,
   type RemoteCall,
@@ -25,6 +25,12 @@ const MAX_WAIT_MS = 5;
  * times.
  */
 const MAX_GAP_MS = 50;
+/**
+ * The same limit for commands that wait in a lane, as a fraction of their time. A
+ * lane may be down to one request in flight, which must then carry all commands of
+ * a round trip and its retries, or the queue would grow until they expire.
+ */
+const LANE_GAP_SHARE = 0.05;
 const GROWTH = 1.1;
 
 /** Queues either the commands or the queries of a client. */
@@ -50,7 +56,7 @@ export class CallQueue {
       oldMembers,
       sessions,
       canJoin: sharing === "task",
-      split: (calls) => splitCalls(calls, this.#maxCalls),
+      split: (calls) => splitCalls(calls, this.#maxCalls, LANE_GAP_SHARE),
       send: (calls, place) => this.#start(calls, place),
     });
   }
@@ -128,6 +134,7 @@ export class CallQueue {
 function splitCalls(
   all: readonly RemoteCall[],
   maxCalls: number,
+  gapShare = 0,
 ): RemoteCall[][] {
   const requests: RemoteCall[][] = [];
   let length = 0;
@@ -136,9 +143,11 @@ function splitCalls(
     length += call.length;
     const calls = requests.at(-1) ?? [];
     const [first] = calls;
+    const gapMs = gapShare * Math.min(call.timeoutMs, TIMEOUT_MS);
     const fits = first !== undefined && length <= MAX_SHARED_LENGTH &&
       calls.length < maxCalls &&
-      (Math.abs(call.deadline - first.deadline) || 0) <= MAX_GAP_MS;
+      (Math.abs(call.deadline - first.deadline) || 0) <=
+        Math.max(MAX_GAP_MS, gapMs);
     if (fits) calls.push(call);
     else {
       requests.push([call]);

@@ -252,3 +252,18 @@ it("A new client finds the new member for a large input", () =>
     const { commands } = connect("new", cluster.fetch, "task");
     assertEquals((await commands.append(LARGE)).at, 0);
   }));
+
+it("A new client keeps up a steady rate with distant old members", () =>
+  withVirtualTime(async () => {
+    await using cluster = await startCluster(["old", "old", "old"]);
+    const fetch: Fetch = (url, init) =>
+      sleep(150).then(() => cluster.fetch(url, init));
+    const { commands } = connect("new", fetch, "task");
+    const calls = [];
+    for (let id = 0; id < 600; id++) {
+      const call = commands.append({ id, data: null });
+      calls.push(call.then(({ at }) => at === id, () => false));
+      await sleep(25);
+    }
+    assertEquals((await Promise.all(calls)).filter((it) => !it).length, 0);
+  }));
