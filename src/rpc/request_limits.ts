@@ -26,12 +26,12 @@ interface CallLimits {
 }
 
 /** Returns CBOR as bytes, and anything else as text. Throws like `BodyReader`. */
-export type ReadRequest = (request: Request) => Promise<string | Uint8Array>;
+export type RequestReader = (request: Request) => Promise<string | Uint8Array>;
 
 export function createRequestReader(
   reader: BodyReader,
   { hasQueries, isNamed, maxEntryBytes }: CallLimits,
-): ReadRequest {
+): RequestReader {
   const queryBytes = hasQueries ? MAX_QUERY_BYTES : 0;
   const maxCborBytes = Math.max(maxEntryBytes, queryBytes) + ENVELOPE_BYTES;
   reader.makeRoomFor(maxCborBytes);
