@@ -227,7 +227,8 @@ class Lane {
     const { hasRun, isServed, mayRunLater, returned, servedCount } = end;
     if (hasRun) {
       // Its predecessors have run too, even if their responses are late.
-      this.#entries.splice(0, Math.max(0, this.#entries.indexOf(entry)));
+      const count = Math.max(0, this.#entries.indexOf(entry));
+      for (const { onFirst } of this.#entries.splice(0, count)) onFirst?.();
       this.#window = Math.min(this.#window + 1, MAX_IN_FLIGHT);
       this.#failureCount = 0;
     } else if (mayRunLater || returned.length > 0) {
