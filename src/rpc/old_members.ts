@@ -84,10 +84,13 @@ function toJsonRequest(body: RequestBody): string | undefined {
   if (body.calls.some((call) => (call?.input?.length ?? 0) > MAX_JSON_BYTES)) {
     return undefined;
   }
+  // Without an `Order`, a member would run each part as soon as it is authorized.
+  const mayReorder = body.hints?.order !== undefined && body.calls.length > 1;
+  const acceptsParts = !mayReorder && body.hints?.acceptsParts;
   const json = JSON.stringify({
     ...body,
     calls: body.calls.map(toJsonCall),
-    hints: { ...body.hints, order: undefined },
+    hints: { ...body.hints, acceptsParts, order: undefined },
   });
   const { length } = new TextEncoder().encode(json);
   return length > MAX_JSON_BYTES ? undefined : json;

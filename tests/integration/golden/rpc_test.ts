@@ -170,7 +170,14 @@ describe("Version 1 of the remote protocol", () => {
           headers: { "content-type": type },
         });
       });
-      assertEquals(mask(requests), mask(golden.client.map((it) => it.request)));
+      const expected = golden.client.map(({ request }) => {
+        const { calls, hints, once } = Object(request.body);
+        // Several commands now refuse parts, which could reorder them.
+        if (typeof once !== "object" || calls.length === 1) return request;
+        const changed = { hints: { ...hints, acceptsParts: false } };
+        return { ...request, body: { ...Object(request.body), ...changed } };
+      });
+      assertEquals(mask(requests), mask(expected));
     });
 
     it(`lets a member serve the callers of ${release}`, async () => {

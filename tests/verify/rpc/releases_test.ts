@@ -8,6 +8,7 @@ import { pathToFileURL } from "node:url";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import * as z from "zod";
 import type { ClientFor } from "../../../src/rpc/client.ts";
+import type { RpcOptions } from "../../../src/rpc/mod.ts";
 import { MemoryNetwork, MemoryStorage } from "../../../src/testing/mod.ts";
 import { scaled } from "../../support/effort.ts";
 import { extractCommit } from "../../support/history.ts";
@@ -69,7 +70,10 @@ function defineJournal({ defineMachine, HandlerError }: Release) {
 
 type Client = ClientFor<ReturnType<typeof defineJournal>>;
 
-async function startCluster(ages: readonly Age[]) {
+async function startCluster(
+  ages: readonly Age[],
+  authorize: RpcOptions["authorize"] = () => "ada",
+) {
   const network = new MemoryNetwork({ wire: true });
   const releases = ages.map((age) => RELEASES[age]);
   const members = await Promise.all(
@@ -88,7 +92,7 @@ async function startCluster(ages: readonly Age[]) {
   const apps = releases.map(({ rpcApp }, at) =>
     rpcApp(present(members[at]), {
       expose: ["append", "ids", "cursor", "echo", "$watch"],
-      authorize: () => "ada",
+      authorize,
     })
   );
   const fetch: Fetch = async (url, init) =>
@@ -266,4 +270,17 @@ it("A new client keeps up a steady rate with distant old members", () =>
       await sleep(25);
     }
     assertEquals((await Promise.all(calls)).filter((it) => !it).length, 0);
+  }));
+
+it("A new client keeps its order if old members authorize slowly", () =>
+  withVirtualTime(async () => {
+    const random = new Random(1);
+    await using cluster = await startCluster(
+      ["old", "old", "old"],
+      () => sleep(random.below(300)).then(() => "ada"),
+    );
+    const { commands, queries } = connect("new", cluster.fetch, "task");
+    const ids = Array.from({ length: 20 }, (_, id) => id);
+    await Promise.all(ids.map((id) => commands.append({ id, data: null })));
+    assertEquals(await queries.ids(), ids);
   }));
