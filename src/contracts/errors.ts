@@ -539,7 +539,7 @@ export interface ErrorData extends Pick<RaftErrorOptions, Detail> {
 }
 
 /** Does not compile until it copies every field of `RaftError`. */
-export function toErrorData(error: RaftError): Required<ErrorData> {
+export function toErrorData(error: RaftError): ErrorData {
   return {
     code: error.code,
     message: error.message,
@@ -551,7 +551,7 @@ export function toErrorData(error: RaftError): Required<ErrorData> {
     issues: error.issues,
     movedTo: error.movedTo,
     wording: Reflect.get(error, WORDING),
-  };
+  } satisfies Record<keyof ErrorData, unknown>;
 }
 
 export function fromErrorData(data: ErrorData, cause?: unknown): RaftError {
