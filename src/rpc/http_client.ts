@@ -131,7 +131,8 @@ async function enqueue(
   const reading = readHeaders(http, signal, timeoutMs).then((headers) => (
     { headers, headersKey: JSON.stringify(headers) }
   ));
-  const { headers, headersKey } = await (order?.wait(sent, reading) ?? reading);
+  const { headers, headersKey } =
+    await (order?.wait(sent, reading, timeoutMs, signal) ?? reading);
   const replied = new Promise<Reply>((resolve, reject) =>
     queue.add({
       sent,

@@ -175,14 +175,57 @@ for (const kind of ["sharing", "client"] as const) {
 
     test("keep their order while their headers are fetched", async (world) => {
       const random = seededRandom(1);
-      const headers = () => sleep(random() * 90).then(() => ({ user: "ada" }));
+      const headers = () =>
+        sleep(random() ** 4 * 4_000).then(() => ({ user: "ada" }));
       assertEquals(await addInTurn(world[kind]({ headers }), 50), range(50));
     }, DEFAULTS);
 
     test(
+      "all succeed if the headers of several users take uneven times",
+      async (world) => {
+        const random = seededRandom(2);
+        let count = 0;
+        const client = world[kind]({
+          headers() {
+            const user = `user ${count++ % 3}`;
+            return sleep(50 + random() * 250).then(() => ({ user }));
+          },
+        });
+        const results = await addInTurn(client, 60);
+        assert(
+          results.slice(3).every((result, at) => result > present(results[at])),
+        );
+      },
+      DEFAULTS,
+    );
+
+    test(
+      "stop waiting for earlier headers when they are aborted",
+      async (world) => {
+        const delays = [3_000, 0, 0].values();
+        const { add } = world[kind]({
+          headers: () =>
+            sleep(present(delays.next().value)).then(() => ({ user: "ada" })),
+        }).commands;
+        const end = new AbortController();
+        const first = add(1);
+        const aborted = add(10, { signal: end.signal }).catch((error) => error);
+        const last = add(100);
+        await sleep(10);
+        end.abort("stop");
+        assertEquals(await Promise.race([aborted, sleep(10)]), "stop");
+        assertEquals([await first, await last], [1, 101]);
+      },
+      DEFAULTS,
+    );
+
+    test(
       "do not wait long for slow headers, which must not be equal",
       async (world) => {
-        const steps = [["ada", 3_000], ["bob", 3_000], ["ada", 0]] as const;
+        const steps = [["bob", 0], ["ada", 3_000], ["bob", 3_000], [
+          "ada",
+          0,
+        ]] as const;
         const next = steps.values();
         const { add } = world[kind]({
           async headers() {
@@ -191,6 +234,7 @@ for (const kind of ["sharing", "client"] as const) {
             return { user };
           },
         }).commands;
+        await add(0);
         const [overtaken, other, fast] = [failure(add(100)), add(10), add(1)];
         assertEquals(await Promise.race([fast, sleep(200)]), 1);
         assertEquals([await overtaken, await other], [

@@ -55,7 +55,7 @@ const BUGS: readonly Bug[] = [
     id: "headers-reorder-commands",
     what: "commands are sent in the order in which their headers are ready",
     patches: [{
-      find: `order?.wait(sent, reading) ?? reading`,
+      find: `order?.wait(sent, reading, timeoutMs, signal) ?? reading`,
       replace: `reading`,
     }],
   },
