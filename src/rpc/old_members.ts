@@ -84,14 +84,24 @@ function toJsonRequest(body: RequestBody): string | undefined {
   if (body.calls.some((call) => (call?.input?.length ?? 0) > MAX_JSON_BYTES)) {
     return undefined;
   }
-  // Without an `Order`, a member would run each part as soon as it is authorized.
-  const mayReorder = body.hints?.order !== undefined && body.calls.length > 1;
-  const acceptsParts = !mayReorder && body.hints?.acceptsParts;
   const json = JSON.stringify({
     ...body,
     calls: body.calls.map(toJsonCall),
-    hints: { ...body.hints, acceptsParts, order: undefined },
+    hints: toJsonHints(body),
   });
   const { length } = new TextEncoder().encode(json);
   return length > MAX_JSON_BYTES ? undefined : json;
+}
+
+/**
+ * Keeps the commands of one request in order. An old member would run each part as
+ * soon as it is authorized, and a load balancer may still pick a new member. The
+ * request is not chained, because its predecessors have ended.
+ */
+function toJsonHints({ calls, hints }: RequestBody): RequestBody["hints"] {
+  if (!hints?.order || calls.length === 1) {
+    return { ...hints, order: undefined };
+  }
+  const { lane, sequence } = hints.order;
+  return { ...hints, acceptsParts: false, order: { lane, sequence } };
 }

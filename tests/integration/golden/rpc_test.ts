@@ -119,7 +119,7 @@ function decode(type: string, body: string): Record<string, unknown> {
 
 /** Replaces the values that differ between runs or releases with their types. */
 function mask(value: unknown, key = ""): unknown {
-  if (/^(?:nonce|timeoutMs|index|indexMs|message)$/.test(key)) {
+  if (/^(?:nonce|lane|sequence|timeoutMs|index|indexMs|message)$/.test(key)) {
     return typeof value;
   }
   if (Array.isArray(value)) return value.map((item) => mask(item));
@@ -172,9 +172,10 @@ describe("Version 1 of the remote protocol", () => {
       });
       const expected = golden.client.map(({ request }) => {
         const { calls, hints, once } = Object(request.body);
-        // Several commands now refuse parts, which could reorder them.
+        // Several commands now have an order, and refuse parts.
         if (typeof once !== "object" || calls.length === 1) return request;
-        const changed = { hints: { ...hints, acceptsParts: false } };
+        const order = { lane: 1, sequence: 0 };
+        const changed = { hints: { ...hints, acceptsParts: false, order } };
         return { ...request, body: { ...Object(request.body), ...changed } };
       });
       assertEquals(mask(requests), mask(expected));

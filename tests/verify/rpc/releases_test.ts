@@ -284,3 +284,21 @@ it("A new client keeps its order if old members authorize slowly", () =>
     await Promise.all(ids.map((id) => commands.append({ id, data: null })));
     assertEquals(await queries.ids(), ids);
   }));
+
+it("A new member keeps the order of commands that were sent as JSON", () =>
+  withVirtualTime(async () => {
+    let refusalCount = 0;
+    await using cluster = await startCluster(["old", "new", "new"], () => {
+      if (refusalCount-- <= 0) return "ada";
+      throw new RELEASES.new.RaftError("noLeader", "Still starting");
+    });
+    let backend = URLS[0];
+    const fetch: Fetch = (_, init) => cluster.fetch(`${backend}/v1`, init);
+    const { commands, queries } = connect("new", fetch, "task");
+    // All addresses lead to the old member at first, as through a load balancer.
+    for (const _ of URLS) await queries.ids();
+    await commands.append({ id: 0, data: null });
+    [backend, refusalCount] = [URLS[1], 1];
+    await Promise.all([1, 2].map((id) => commands.append({ id, data: null })));
+    assertEquals(await queries.ids(), [0, 1, 2]);
+  }));
