@@ -41,19 +41,20 @@ it("A client keeps undefined properties and null prototypes on every path", asyn
     expose: ["emit", "fail", "echo", "$watch"],
     authorize: () => "ada",
   });
-  const opened = Promise.withResolvers<void>();
+  let open = () => {};
+  const opened = new Promise<void>((resolve) => open = resolve);
   const { commands, live, queries, watch } = connect<typeof newEcho>(
     "http://a",
     {
       async fetch(url, init) {
         const response = await app.request(url, init);
-        if (!init.body) opened.resolve();
+        if (!init.body) open();
         return response;
       },
     },
   );
   const watching = first(watch());
-  await opened.promise;
+  await opened;
   const values = {
     answer: await queries.echo(VALUE),
     live: await first(live.echo(VALUE)),
