@@ -144,10 +144,10 @@ function splitCalls(
     const calls = requests.at(-1) ?? [];
     const [first] = calls;
     const gapMs = gapShare * Math.min(call.timeoutMs, TIMEOUT_MS);
+    const laterMs = first && call.deadline - first.deadline || 0;
     const fits = first !== undefined && length <= MAX_SHARED_LENGTH &&
       calls.length < maxCalls &&
-      (Math.abs(call.deadline - first.deadline) || 0) <=
-        Math.max(MAX_GAP_MS, gapMs);
+      laterMs >= -MAX_GAP_MS && laterMs <= Math.max(MAX_GAP_MS, gapMs);
     if (fits) calls.push(call);
     else {
       requests.push([call]);

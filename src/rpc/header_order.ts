@@ -57,6 +57,7 @@ export class HeaderOrder {
     const startedAt = this.#clock.now();
     try {
       const read = await reading;
+      signal?.throwIfAborted();
       const readMs = this.#clock.now() - startedAt;
       const waitMs = Math.min(
         (timeoutMs - readMs) / 2,
