@@ -28,12 +28,7 @@ export { Throttle } from "../../src/util/throttle.ts";
 
 // Tokens, certificates and addresses
 export { type AccessTokens, hasAccess } from "../../src/admin/access.ts";
-export {
-  normalizeCertificates,
-  parseLines,
-  parsePair,
-  parseTokens,
-} from "../../src/cli/credential_files.ts";
+export { CREDENTIAL_FILES } from "../../src/cli/credential_files.ts";
 export { ReloadedFiles } from "../../src/cli/reloaded_files.ts";
 export { isExposed } from "../../src/util/exposure.ts";
 export { isWebSocketUrl } from "../../src/util/websocket_url.ts";

@@ -19,7 +19,13 @@ const time = z.string().regex(/^\d+(m?s)?$/, "expected a time: 500ms or 5s")
 const file = z.string().transform((path) => readFileSync(path, "utf8").trim())
   .pipe(z.string().min(1, "the file is empty"));
 const token = file.pipe(
-  z.string().regex(/^[\w.~+/-]{8,}=*$/, "expected 8 or more base64 characters"),
+  z.string().refine((text) => !text.includes("\0"), {
+    error: "the file is not UTF-8 text",
+    abort: true,
+  }).regex(
+    /^[\w.~+/-]{8,}=*$/,
+    "expected one line of 8 or more base64 characters",
+  ),
 );
 const members = z.string().transform((list) =>
   list.split(",").map((member) => {

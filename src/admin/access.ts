@@ -3,6 +3,8 @@
  *
  * @module
  */
+import { describeRefusal } from "../codec/kinds/slips.ts";
+import { isToken, TOKENS } from "../codec/kinds/token.ts";
 import { HttpError } from "./http_error.ts";
 
 /** The tokens that a server accepts. */
@@ -70,16 +72,30 @@ export function checkAccess(
       "Cannot accept the request: it needs the administrator's token, but has a client's token",
     );
   }
+  const needed = need === "admin" && admin !== undefined
+    ? "the administrator's token"
+    : "a token";
+  const reason = /^bearer +\S/i.test(authorization ?? "")
+    ? `its token is wrong${describeIgnored(tokens)}`
+    : `it needs an Authorization header with ${needed}`;
   throw new HttpError(
     401,
     "unauthorized",
-    `Cannot accept the request: it needs an Authorization header with ${
-      need === "admin" && admin !== undefined
-        ? "the administrator's token"
-        : "a token"
-    }`,
-    { headers: { "www-authenticate": "Bearer" } },
+    `Cannot accept the request: ${reason}`,
+    {
+      headers: { "www-authenticate": "Bearer" },
+    },
   );
+}
+
+/** A function of the user may return a text that no request can match. */
+function describeIgnored({ admin, client }: AccessTokens): string {
+  const ignored = [...admin?.() ?? [], ...client?.() ?? []]
+    .find((token) => token && !isToken(token));
+  if (ignored === undefined) return "";
+  return `, and the server has a token that ${
+    describeRefusal(TOKENS, ignored)
+  }`;
 }
 
 /**
@@ -98,9 +114,4 @@ function includes(
     }
     return difference === 0;
   }).length > 0;
-}
-
-/** A token must be long enough, and safe to send in a header. */
-export function isToken(value: unknown): value is string {
-  return typeof value === "string" && /^[\x21-\x7e]{8,1000}$/.test(value);
 }

@@ -40,7 +40,12 @@ const REFUSAL_STATUSES = [400, 404, 409, 410, 422, 507];
 
 const MOVE_FLAG_NAMES = {
   from: FLAG_NAMES,
-  to: { ...FLAG_NAMES, url: "--to", credentials: "--to-token-file, or --cert" },
+  to: {
+    ...FLAG_NAMES,
+    url: "--to",
+    credentials: "--to-token-file, or --cert",
+    token: "--to-token-file, which defaults to the source's token",
+  },
 };
 
 /** `backup FILE` */

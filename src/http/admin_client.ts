@@ -5,11 +5,13 @@
  * @module
  */
 import * as z from "zod/mini";
+import { cleanValue } from "../codec/kinds/confidential.ts";
+import { TOKENS } from "../codec/kinds/token.ts";
 import { actionError, messageOf, type RaftError } from "../contracts/errors.ts";
 import { isLocalError, unwrapFetchError } from "../util/fetch_errors.ts";
 import { parseOrNull } from "../util/parse_json.ts";
 import { proxyHint } from "../util/proxy.ts";
-import { checkHeaderValue, redactUrls } from "../util/redact.ts";
+import { redactUrls } from "../util/redact.ts";
 import { within } from "../util/timers.ts";
 import {
   adviseOnCode,
@@ -100,6 +102,26 @@ export function parseMemberError(body: string): MemberError | undefined {
 }
 
 /**
+ * Returns a value that `fetch` accepts, because its own error would quote the
+ * value. A bearer token may be the whole text of a token file.
+ */
+function cleanHeader(name: string, value: string): string {
+  if (/^[\t -~\x80-\xff]*[\r\n]*$/.test(value)) {
+    return value.replace(/[\r\n]+$/, "");
+  }
+  const subject = `Cannot send a request: the header ${name}`;
+  if (/^bearer /i.test(value)) {
+    const text = value.slice("bearer ".length);
+    return `Bearer ${
+      cleanValue(TOKENS, text, `${subject} has a token that`)[0]
+    }`;
+  }
+  throw new TypeError(
+    `${subject} contains a line break or another character that HTTP headers do not allow`,
+  );
+}
+
+/**
  * A client of one URL. It follows no redirects, and never reuses a connection:
  * if a reused one breaks, Deno and Bun silently send the request again. A change
  * could then be applied twice, or be reported as refused.
@@ -135,10 +157,10 @@ export class AdminClient {
       const message = `Cannot send a request to ${this.label}: it is not a URL`;
       throw new TypeError(message);
     }
-    const headers = { ...common, ...request.headers, connection: "close" };
-    for (const [name, value] of Object.entries(headers)) {
-      checkHeaderValue(`Cannot send a request: the header ${name}`, value);
-    }
+    const headers = Object.fromEntries(
+      Object.entries({ ...common, ...request.headers, connection: "close" })
+        .map(([name, value]) => [name, cleanHeader(name, value)]),
+    );
     const options = { ...request, ca, cert, headers, key, signal };
     try {
       const idleMs = request.timeoutMs ? Infinity : IDLE_MS;
@@ -201,7 +223,9 @@ export class AdminClient {
       const text = data === undefined
         ? message
         : `${message}; data: ${JSON.stringify(data)}`;
-      const advice = adviseOnCode(code, this.#names);
+      const hasSentToken = Object.keys(this.#address.headers ?? {})
+        .some((name) => name.toLowerCase() === "authorization");
+      const advice = adviseOnCode(code, this.#names, hasSentToken);
       return { status, body, error, text, advice, message: text + advice };
     }
     const isPage = body.trimStart().startsWith("<");

@@ -9,6 +9,8 @@ import { messageOf } from "../contracts/errors.ts";
 export interface SettingNames {
   readonly url: string;
   readonly credentials: string;
+  /** Where the token of a request comes from. */
+  readonly token: string;
   readonly ca: string;
   /** All settings that turn TLS on. */
   readonly tls: string;
@@ -17,6 +19,7 @@ export interface SettingNames {
 export const OPTION_NAMES: SettingNames = {
   url: "the URL",
   credentials: "a token in `headers`, or `cert`",
+  token: "the token in `headers`",
   ca: "`ca`",
   tls: "`ca` and `cert`",
 };
@@ -36,8 +39,16 @@ const NO_HTTP =
 const NO_TLS = /InvalidContentType|wrong.version.number|speak TLS/i;
 
 /** Returns the end of the message of a member's error. May be empty. */
-export function adviseOnCode(code: string, names: SettingNames): string {
-  if (code === "unauthorized") return `; use ${names.credentials}`;
+export function adviseOnCode(
+  code: string,
+  names: SettingNames,
+  hasSentToken: boolean,
+): string {
+  if (code === "unauthorized") {
+    return hasSentToken
+      ? `; check ${names.token}`
+      : `; use ${names.credentials}`;
+  }
   if (code === "noSuchGroup") {
     return '; run the command "groups" to list the groups';
   }

@@ -56,10 +56,9 @@ export async function fetchWithCa(
   options: FetchWithCaOptions = {},
 ): Promise<Response> {
   const { body, ca, cert, headers = {}, method = "GET", timeoutMs } = options;
-  checkCredentials(options);
   const target = new URL(url);
   // The module is large, and the time to load it must not count as a timeout.
-  const tls = (ca ?? cert) &&
+  const tls = (ca ?? cert ?? options.key) !== undefined &&
     await import("../../transports/node/https_clients.ts");
   const { signal = timeoutMs ? AbortSignal.timeout(timeoutMs) : undefined } =
     options;
@@ -72,13 +71,14 @@ export async function fetchWithCa(
     ...bypassProxy(target),
   };
   if (!tls) return await fetch(target, init);
+  const credentials = tls.cleanCredentials(options);
   if (target.protocol !== "https:") {
     throw new RangeError(
       `Cannot use \`ca\` or \`cert\` with ${target.origin}: the connection is not encrypted. Use an https: URL`,
     );
   }
   if ("Deno" in globalThis) {
-    const client = tls.denoHttpClient(target, options);
+    const client = tls.denoHttpClient(target, credentials);
     return await fetch(target, Object.assign(init, { client }));
   }
   const { request } = await import("node:https");
@@ -90,7 +90,7 @@ export async function fetchWithCa(
     const sent = request(target, {
       method,
       headers: { ...length, ...headers },
-      ...tls.httpsOptions(options),
+      ...tls.httpsOptions(credentials),
       signal,
     }, (message) => {
       const { headers, statusCode: status = 0 } = message;
@@ -106,22 +106,6 @@ export async function fetchWithCa(
     sent.on("error", reject);
     sent.end(body);
   });
-}
-
-function checkCredentials({ ca, cert, key }: FetchWithCaOptions): void {
-  if ((cert === undefined) !== (key === undefined)) {
-    const missing = key === undefined ? "key" : "cert";
-    throw new RangeError(
-      `Cannot present a certificate: \`${missing}\` is missing. Set both \`cert\` and \`key\``,
-    );
-  }
-  for (const [name, pem] of Object.entries({ ca, cert, key })) {
-    if (pem === undefined) continue;
-    if (typeof pem === "string" && pem.includes("-----BEGIN ")) continue;
-    throw new RangeError(
-      `Cannot use \`${name}\`: it must be the content of a PEM file as a string, not the file's path or bytes`,
-    );
-  }
 }
 
 /** Returns the body of a response. It fails if the connection breaks. */

@@ -127,10 +127,21 @@ function toRecord(
     );
   if (isSame) return last.record;
   const record = Object.fromEntries(
-    [...new Headers(given)].filter(([name]) => !TRANSFER_HEADER.test(name)),
+    [...toHeaders(given)].filter(([name]) => !TRANSFER_HEADER.test(name)),
   );
   if (texts) context.lastHeaders = { texts, record };
   return record;
+}
+
+/** The runtime's own error would quote the value, which may be a token. */
+function toHeaders(given: NonNullable<RequestInit["headers"]>): Headers {
+  try {
+    return new Headers(given);
+  } catch {
+    throw new TypeError(
+      "A header has a line break or another invalid character, or is not UTF-8 text",
+    );
+  }
 }
 
 export function request(

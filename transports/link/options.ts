@@ -4,6 +4,8 @@
  * @module
  */
 import * as z from "zod/mini";
+import { cleanValue } from "../../src/codec/kinds/confidential.ts";
+import { SECRETS } from "../../src/codec/kinds/secret.ts";
 import {
   callback,
   type OptionShape,
@@ -57,6 +59,7 @@ export interface LinkOptions {
     | undefined;
   /**
    * A shared secret with at least 32 random bytes in UTF-8, or a list of two.
+   * The text of a file with one secret on each line works too.
    * Both hosts of a connection must prove that they know a common secret, and
    * their traffic is encrypted and protected against tampering.
    *
@@ -199,7 +202,6 @@ const MAX_FRAME_LIMIT = 1 << 30;
 const MAX_MS = 600_000;
 const MAX_BACKOFF_MS = 60_000;
 const MAX_VERSION = 65_535;
-const MIN_SECRET_BYTES = 32;
 
 type ParsedOptions =
   & WithDefaults<
@@ -318,31 +320,5 @@ function checkSecrets(given: Secrets | undefined): readonly string[] {
       "Cannot configure the transport: secret is undefined. If it comes from an environment variable, set that variable. To run without a secret in a network that you trust, leave the option out and set `insecure: true` (in startMember, `tcp.insecure`)",
     );
   }
-  const secrets = typeof given === "string" ? [given] : given;
-  const isList = Array.isArray(secrets) && secrets.length > 0 &&
-    secrets.length <= 2;
-  if (!isList) {
-    const found = Array.isArray(secrets)
-      ? `an array with ${secrets.length} elements`
-      : `a value of the type ${typeof secrets}`;
-    throw new RangeError(
-      `Cannot configure the transport: secret is ${found}, expected a string of at least ${MIN_SECRET_BYTES} bytes, or an array of one or two`,
-    );
-  }
-  for (const secret of secrets) {
-    const bytes = typeof secret === "string"
-      ? new TextEncoder().encode(secret).length
-      : 0;
-    if (bytes >= MIN_SECRET_BYTES) continue;
-    throw new RangeError(
-      `Cannot configure the transport: a secret has ${bytes} bytes, expected a string of at least ${MIN_SECRET_BYTES} bytes`,
-    );
-  }
-  // A whole file would work as one secret, until a rotation adds a line to it.
-  if (secrets.some((secret) => /[\r\n]/.test(secret))) {
-    throw new RangeError(
-      `${CONFIGURING}: a secret contains a line break. If it comes from a file, trim the text and split it into lines`,
-    );
-  }
-  return secrets;
+  return cleanValue(SECRETS, given, `${CONFIGURING}: secret`);
 }

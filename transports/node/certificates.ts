@@ -5,7 +5,13 @@
  * @module
  */
 import { Buffer } from "node:buffer";
-import { X509Certificate } from "node:crypto";
+import { createPrivateKey, X509Certificate } from "node:crypto";
+import { cleanValue } from "../../src/codec/kinds/confidential.ts";
+import {
+  CERTIFICATES,
+  formatPem,
+  PRIVATE_KEY,
+} from "../../src/codec/kinds/pem.ts";
 
 /** First line of a certificate in PEM. */
 const BEGIN = "-----BEGIN CERTIFICATE-----";
@@ -16,15 +22,51 @@ const BEGIN = "-----BEGIN CERTIFICATE-----";
  * end the process when a peer connects, and with an empty list of authorities,
  * `node:tls` would trust all public ones.
  *
- * @throws {Error} If a certificate is damaged, or there is none.
+ * @param subject Starts the error message.
+ * @throws {RangeError} If a certificate is damaged, or there is none.
  */
 export function parseCertificates(
-  pem: string,
+  pem: string | undefined,
+  subject: string = "the text",
 ): readonly [X509Certificate, ...X509Certificate[]] {
-  const [first, ...others] = pem.split(BEGIN).slice(1)
-    .map((rest) => new X509Certificate(`${BEGIN}${rest.trimEnd()}\n`));
-  if (first === undefined) throw new Error("There is no certificate");
-  return [first, ...others];
+  const [, first, ...others] = cleanValue(CERTIFICATES, pem, subject)
+    .split(BEGIN);
+  const parse = (rest = "") => new X509Certificate(BEGIN + rest);
+  try {
+    return [parse(first), ...others.map(parse)];
+  } catch (cause) {
+    throw new RangeError(`${subject} has a damaged certificate`, { cause });
+  }
+}
+
+/**
+ * Returns a certificate chain and its key in the form that all runtimes read.
+ * On Deno, `createSecureContext` accepts any strings, and then every handshake
+ * fails.
+ *
+ * @param subjects What errors call the two texts.
+ * @throws {RangeError} If a text is damaged, or the key is another one's.
+ */
+export function cleanPair(
+  given: Readonly<Record<"cert" | "key", string | undefined>>,
+  subjects: Readonly<Record<"cert" | "key", string>> = {
+    cert: "`cert`",
+    key: "`key`",
+  },
+): { readonly cert: string; readonly key: string } {
+  const chain = parseCertificates(given.cert, subjects.cert);
+  const key = cleanValue(PRIVATE_KEY, given.key, subjects.key);
+  try {
+    if (chain[0].checkPrivateKey(createPrivateKey(key))) {
+      return { cert: pemOf(chain), key };
+    }
+  } catch (cause) {
+    const message = `${subjects.key} has a damaged or unsupported private key`;
+    throw new RangeError(message, { cause });
+  }
+  throw new RangeError(
+    `${subjects.key} is not the private key of the first certificate in ${subjects.cert}`,
+  );
 }
 
 /**
@@ -36,8 +78,7 @@ export function parseDer(der: Uint8Array): X509Certificate {
 }
 
 function encodePem(label: string, der: Buffer): string {
-  const lines = der.toString("base64").match(/.{1,64}/g)?.join("\n");
-  return `-----BEGIN ${label}-----\n${lines}\n-----END ${label}-----\n`;
+  return formatPem(label, der.toString("base64"));
 }
 
 /** Encodes certificates as one PEM text. */

@@ -3,11 +3,12 @@
  *
  * @module
  */
-import { createPrivateKey, type X509Certificate } from "node:crypto";
+import type { X509Certificate } from "node:crypto";
 import { Duplex } from "node:stream";
 import { connect, createServer, type TLSSocket } from "node:tls";
 import { messageOf } from "../../src/contracts/errors.ts";
 import {
+  cleanPair,
   describePeriod,
   findChain,
   findRenewalDeadline,
@@ -122,15 +123,18 @@ export async function checkTlsCredentials(
   { hosts, mutual = true }: TlsCheckOptions,
 ): Promise<TlsCheck> {
   try {
-    const { ca, cert, key } = credentials;
-    const presented = parsePair(cert, key);
+    const { ca } = credentials;
+    const pair = cleanPair(credentials);
+    const presented = parseCertificates(pair.cert);
     const [own] = presented;
-    const authorities = ca === undefined ? undefined : parseCertificates(ca);
+    const authorities = ca === undefined
+      ? undefined
+      : parseCertificates(ca, "`ca`");
     const chain = authorities && findChain(presented, authorities);
     const problems = [...findProblems(own, hosts, mutual)];
     const refusal = authorities !== undefined && chain === undefined
       ? describeIssuer(presented, authorities)
-      : await shakeHands(credentials, mutual);
+      : await shakeHands({ ...pair, ca }, mutual);
     if (refusal !== null) problems.push({ kind: "trust", message: refusal });
     if (mutual && isUnprovable(own.raw, authorities ?? [])) {
       const message =
@@ -157,21 +161,14 @@ export async function checkTlsCredentials(
  * @throws {TlsCredentialsError} If the texts are damaged, or the key does not
  *   belong to the certificate.
  */
-export function normalize({ ca, cert, key }: TlsCredentials): TlsCredentials {
-  for (const [name, text] of Object.entries({ cert, key, ca })) {
-    if (typeof text === "string" && text.includes("-----BEGIN ")) continue;
-    // The message must not contain the text, which can be a key.
-    const found = text === undefined ? "is missing" : "is not a PEM text";
-    throw new TlsCredentialsError(
-      `\`${name}\` ${found}. Pass the content of a PEM file as a string`,
-    );
-  }
+export function normalize(given: TlsCredentials): TlsCredentials {
   try {
-    const [own, ...intermediates] = parsePair(cert, key);
+    const { cert, key } = cleanPair(given);
+    const [own, ...intermediates] = parseCertificates(cert);
     return {
       cert: pemOf([own, ...withoutExpired(intermediates)]),
       key,
-      ca: pemOf(withoutExpired(parseCertificates(ca))),
+      ca: pemOf(withoutExpired(parseCertificates(given.ca, "`ca`"))),
     };
   } catch (error) {
     throw new TlsCredentialsError(messageOf(error));
@@ -210,15 +207,6 @@ export function tlsSettings({ ca, cert, key }: TlsCredentials): TlsSettings {
     requestCert: true,
     rejectUnauthorized: false,
   };
-}
-
-function parsePair(
-  cert: string,
-  key: string,
-): ReturnType<typeof parseCertificates> {
-  const presented = parseCertificates(cert);
-  if (presented[0].checkPrivateKey(createPrivateKey(key))) return presented;
-  throw new Error("`key` is not the private key of the first `cert`");
 }
 
 /** Finds the problems for which Deno's handshake gives no specific reason. */

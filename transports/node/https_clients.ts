@@ -8,12 +8,37 @@
  * @module
  */
 import { Agent, type RequestOptions } from "node:https";
-import { dropExpired, trustOptions } from "./certificates.ts";
+import { messageOf } from "../../src/contracts/errors.ts";
+import {
+  cleanPair,
+  dropExpired,
+  parseCertificates,
+  pemOf,
+  trustOptions,
+} from "./certificates.ts";
 
 /** PEM texts. Without `ca`, the authorities of the system are trusted. */
 type ClientCredentials = {
   readonly [Name in "ca" | "cert" | "key"]?: string | undefined;
 };
+
+/**
+ * Returns credentials in the form that all runtimes read.
+ *
+ * @throws {RangeError} If a text is damaged, or `cert` or `key` lacks the other.
+ */
+export function cleanCredentials(
+  { ca, cert, key }: ClientCredentials,
+): ClientCredentials {
+  try {
+    return {
+      ...ca !== undefined && { ca: pemOf(parseCertificates(ca, "`ca`")) },
+      ...(cert ?? key) !== undefined && cleanPair({ cert, key }),
+    };
+  } catch (error) {
+    throw new RangeError(`Cannot use the TLS credentials: ${messageOf(error)}`);
+  }
+}
 
 /** Many servers close idle connections after five seconds. */
 const IDLE_MS = 4_000;

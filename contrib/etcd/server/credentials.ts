@@ -7,10 +7,7 @@ import type { Transport } from "@balsa/raft";
 import type { TlsCredentials } from "@balsa/raft/transports/tcp";
 import {
   type AccessTokens,
-  normalizeCertificates,
-  parseLines,
-  parsePair,
-  parseTokens,
+  CREDENTIAL_FILES,
   ReloadedFiles,
   usage,
 } from "../internal.ts";
@@ -48,8 +45,6 @@ export interface Credentials {
   readonly httpExpiresAt: () => number | undefined;
 }
 
-const MIN_SECRET_BYTES = 32;
-
 /**
  * Loads the credential files, and reloads them when they change.
  *
@@ -81,19 +76,23 @@ export function readCredentials(
     }
   };
   // `HttpCertificate` and the transport decide whether to use these files.
-  const httpPair = read(["http-tls-cert", "http-tls-key"], parsePair, "checks");
-  const pair = read(["tls-cert", "tls-key"], parsePair, "checks");
-  const authorities = read(["tls-ca"], normalizeCertificates, "checks");
-  const ca = read(["ca"], normalizeCertificates) ?? authorities;
+  const httpPair = read(
+    ["http-tls-cert", "http-tls-key"],
+    CREDENTIAL_FILES.pair,
+    "checks",
+  );
+  const pair = read(["tls-cert", "tls-key"], CREDENTIAL_FILES.pair, "checks");
+  const authorities = read(["tls-ca"], CREDENTIAL_FILES.certificates, "checks");
+  const ca = read(["ca"], CREDENTIAL_FILES.certificates) ?? authorities;
   const http = httpPair && new HttpCertificate({
     read: () => ({ ...httpPair(), ca: ca?.() }),
     file: files["http-tls-cert"] ?? "",
     hosts: httpHosts,
     log,
   });
-  const clientCa = read(["client-ca"], normalizeCertificates);
-  const token = read(["token-file"], parseTokens);
-  const secret = read(["secret-file"], parseSecrets);
+  const clientCa = read(["client-ca"], CREDENTIAL_FILES.certificates);
+  const token = read(["token-file"], CREDENTIAL_FILES.tokens);
+  const secret = read(["secret-file"], CREDENTIAL_FILES.secrets);
   if (clientCa !== undefined && token !== undefined) {
     log(
       "ignores --token-file, because the certificate of a client counts as its token",
@@ -110,7 +109,7 @@ export function readCredentials(
     tokens: {
       // With a client CA, the ports already require a certificate.
       client: clientCa === undefined ? token : undefined,
-      admin: read(["admin-token-file"], parseTokens),
+      admin: read(["admin-token-file"], CREDENTIAL_FILES.tokens),
     },
     http: http && (() => http.inUse),
     clientCa,
@@ -142,16 +141,4 @@ function overlap(one = "", other = ""): boolean {
   const parseBodies = (pem: string): string[] =>
     pem.replace(/\s/g, "").match(/(?<=BEGINCERTIFICATE-----)[^-]+/g) ?? [];
   return parseBodies(one).some((body) => parseBodies(other).includes(body));
-}
-
-function parseSecrets(text = ""): readonly string[] {
-  const secrets = parseLines(text);
-  for (const secret of secrets) {
-    const { length } = new TextEncoder().encode(secret);
-    if (length >= MIN_SECRET_BYTES) continue;
-    throw new Error(
-      `A secret has ${length} bytes, expected at least ${MIN_SECRET_BYTES}`,
-    );
-  }
-  return secrets;
 }

@@ -4,6 +4,7 @@
  * @module
  */
 import type { HonoRequest } from "hono";
+import { TOKENS } from "../../codec/kinds/token.ts";
 import type { Admit } from "../../http/body_reader.ts";
 import { noop } from "../../util/tasks.ts";
 import { type AccessTokens, checkAccess, needsToken } from "../access.ts";
@@ -104,6 +105,9 @@ export class Guard {
   }
 }
 
+/** Keeps a text that is no token, so that a refusal can say what is wrong. */
 function toProvider(tokens: Tokens): () => readonly string[] {
-  return typeof tokens === "string" ? () => [tokens] : tokens;
+  const read = typeof tokens === "string" ? () => tokens : tokens;
+  return () =>
+    [read()].flat().flatMap((text) => TOKENS.safeParse(text).data ?? text);
 }

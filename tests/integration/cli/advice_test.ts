@@ -89,7 +89,7 @@ const MISTAKES: Record<string, Mistake> = {
   "a wrong token": {
     url: ({ east }) => east.url,
     token: "another-token",
-    advice: (_, token) => `; use ${token}`,
+    advice: (_, token) => `; check ${token}`,
     code: "forbidden",
   },
   "an untrusted certificate": {
@@ -190,13 +190,23 @@ describe("The advice of the admin client", () => {
       const codes = [];
       for (const call of [move, backUp]) {
         const { code, message } = await assertRejects(call, RaftError);
-        assertMentions(message, advice("the URL", "a token in `headers`"));
+        assertMentions(message, advice("the URL", "the token in `headers`"));
         assert(!message.includes(" --"), message);
         codes.push(code);
       }
       assertEquals(codes, [mistake.code, "unreachable"]);
     });
   }
+
+  it("says that a token is wrong, and asks for a missing one", async () => {
+    const { url } = servers.east;
+    for (const command of [...COMMANDS, () => moveTo(url)]) {
+      const { err } = await run(command(), url, "another-token");
+      assertMentions(err, "its token is wrong");
+    }
+    const { err } = await balsa("status", `--endpoint=${url}`);
+    assertMentions(err, "; use --token-file");
+  });
 
   it("comes with no reused connection, even for a backup, a restore or a move", async () => {
     const [{ east, west }, file] = [servers, newPath()];

@@ -1,15 +1,9 @@
-/** Tests how files with tokens and certificates are parsed and reloaded. */
-import { assertEquals, assertStringIncludes, assertThrows } from "@std/assert";
+/** Tests how files with tokens and certificates are reloaded. */
+import { assertEquals, assertStringIncludes } from "@std/assert";
 import { rmSync, statSync, utimesSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, it } from "node:test";
-import {
-  normalizeCertificates,
-  parsePair,
-  parseTokens,
-} from "../../../src/cli/credential_files.ts";
 import { ReloadedFiles } from "../../../src/cli/reloaded_files.ts";
-import { CA, HOSTS, OTHER_CA } from "../../support/certificates.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const directory = temporaryDirectory();
@@ -92,53 +86,5 @@ describe("ReloadedFiles", () => {
       return file.value;
     });
     assertEquals(values, ["one", "second"]);
-  });
-});
-
-describe("parseTokens()", () => {
-  it("reads one or two tokens", () => {
-    assertEquals(parseTokens("token-one\n"), ["token-one"]);
-    assertEquals(parseTokens("token-one\r\n token-two \n"), [
-      "token-one",
-      "token-two",
-    ]);
-  });
-
-  const wrong = [
-    ["", "0 lines"],
-    ["short", "8 to 1000"],
-    ["with a space", "8 to 1000"],
-    ["line-one\nline-two\nline-three", "3 lines"],
-  ] as const;
-  for (const [text, reason] of wrong) {
-    it(`refuses ${JSON.stringify(text)}`, () => {
-      assertThrows(() => parseTokens(text), Error, reason);
-    });
-  }
-});
-
-describe("normalizeCertificates()", () => {
-  it("reads several authorities, even without a newline between them", () => {
-    assertEquals(normalizeCertificates(CA.trim() + OTHER_CA), CA + OTHER_CA);
-  });
-
-  it("refuses a damaged certificate, and a text without any", () => {
-    for (
-      const text of [CA + OTHER_CA.replace("MII", "---"), "no certificate"]
-    ) {
-      assertThrows(() => normalizeCertificates(text));
-    }
-  });
-});
-
-describe("parsePair()", () => {
-  it("accepts only the private key of the certificate", () => {
-    const { cert, key } = HOSTS.host;
-    assertEquals(parsePair(cert, key), { cert, key });
-    assertThrows(
-      () => parsePair(cert, HOSTS.renewed.key),
-      Error,
-      "do not belong together",
-    );
   });
 });

@@ -70,7 +70,7 @@ describe("startMember()", () => {
   const mistakes: readonly (readonly [object, ...string[]])[] = [
     [{ tcp: { listen: "127.0.0.1:1" } }, "`tcp`", "`transport`"],
     [{ secret: undefined, transport: undefined }, "secret is undefined"],
-    [{ secret: "", transport: undefined }, "secret", "0 bytes"],
+    [{ secret: "", transport: undefined }, "secret", "is empty"],
     [overTcp({ insecure: "no" }), 'insecure is "no"'],
     [overTcp({ listn: "a:1" }), '"listen"?'],
     [overTcp({ secret: "s".repeat(32) }), '"tcp.secret"', '"secret"?'],
@@ -101,7 +101,7 @@ describe("startMember()", () => {
     [{ memberNames: ["a"] }, "memberNames", "`tcp`"],
     [overTcp({ tls: { memberNames: ["a"] } }), "`memberNames`", "next to"],
     [overTcp({ tls: () => ({ crl: "" }) }), "`crl`", "ignored"],
-    [{ secret: `${"s".repeat(32)}\n`, transport: undefined }, "line break"],
+    [{ secret: `${"s".repeat(31)}\n`, transport: undefined }, "31 bytes"],
     [overTcp({ tls: {} }), "`cert` is missing"],
     [overTcp({ tls: { cert: "cert.pem" } }), "`cert`", "content of a PEM file"],
     [{ directory: "data" }, "`directory`", "`storage`"],

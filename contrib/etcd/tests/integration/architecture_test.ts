@@ -24,14 +24,14 @@ const ORDER: readonly string[] = [
 
 /** Remove names from this list when you can, but do not add any. */
 const PRIVATE_NAMES = `
-  AccessTokens ByteBuffer CallHandler CliExitCode CommandIo ConnectionLimits
+  AccessTokens ByteBuffer CREDENTIAL_FILES CallHandler CliExitCode CommandIo ConnectionLimits
   Connections ERROR EXIT ExitError FlagSpec Headers Http2Call Http2Connection
   PeerTrust Program ReloadedFiles SOCKET_OPTIONS STALLED_MS Slab SortRange
   Throttle TlsProblem allowKeepAlive checkTlsCredentials contains
   createHttpServer dropExpired encodeHeaders exitCodeOf hasAccess hashBytes
   hashText httpsOptions isExposed isHealthCheck isWebSocketUrl
-  normalizeCertificates onStopRequest openProcessIo parseCertificates parseLines
-  parsePair parseTime parseTokens prepareProcess runListener runProgram
+  onStopRequest openProcessIo parseCertificates
+  parseTime prepareProcess runListener runProgram
   scheduler toSortKey toSortRange trustOptions usage variableName
 `.trim().split(/\s+/);
 

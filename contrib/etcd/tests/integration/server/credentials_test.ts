@@ -158,7 +158,7 @@ describe("readCredentials()", () => {
   });
 
   const wrong = [
-    ["token-file", "", "0 lines"],
+    ["token-file", "", "is empty"],
     ["token-file", "short", "8 to 1000"],
     ["admin-token-file", "with a space", "8 to 1000"],
     ["admin-token-file", "line-one\nline-two\nline-three", "3 lines"],
@@ -182,6 +182,6 @@ describe("readCredentials()", () => {
       "http-tls-key": pem("key", HOSTS.renewed.key),
     };
     const read = () => readCredentials(files, () => {});
-    assertThrows(read, ExitError, "do not belong together");
+    assertThrows(read, ExitError, "is not the private key");
   });
 });
