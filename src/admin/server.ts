@@ -4,6 +4,11 @@
  * @module
  */
 import { lookup } from "node:dns/promises";
+import {
+  describeBadAddress,
+  formatHostPort,
+  parseHostPort,
+} from "../codec/kinds/address.ts";
 import { messageOf, RaftError } from "../contracts/errors.ts";
 import type { GroupHost } from "../host/raft_group.ts";
 import { isExposed } from "../util/exposure.ts";
@@ -25,7 +30,6 @@ export interface AdminServerOptions extends Omit<AdminOptions, "group"> {
   readonly listen: string;
 }
 
-const LISTEN = /^(?:\[([\da-f:.]+)\]|([\w.-]+)):([1-9]\d{0,4})$/i;
 const LOOPBACK = /^(127(\.\d+){3}|::1|localhost)$/i;
 /** How long an open dashboard or a running backup may delay shutdown. */
 const GRACE_MS = 1_000;
@@ -41,22 +45,20 @@ const MAX_CONNECTIONS = 256;
  * @throws {TypeError | RangeError} If an option is wrong.
  */
 export function prepareServer(
-  { listen, ...options }: AdminServerOptions,
+  { listen: given, ...options }: AdminServerOptions,
   { directory, group }: {
     readonly directory?: string | undefined;
     readonly group: number;
   },
 ): (host: GroupHost) => Promise<() => Promise<void>> {
   const settings = parseAdminOptions({ ...options, group });
-  const [, ipv6, other, port] = LISTEN.exec(listen) ?? [];
-  const name = ipv6 ?? other;
-  if (name === undefined || Number(port) > 65_535) {
+  const where = parseHostPort(`${given}`.trim());
+  if (where === undefined || where.port === 0) {
     throw new RangeError(
-      `Cannot start a member: admin.listen is ${
-        JSON.stringify(listen)
-      }, expected host:port`,
+      `Cannot start a member: admin.listen ${describeBadAddress(`${given}`)}`,
     );
   }
+  const [listen, name] = [formatHostPort(where), where.host];
   const { anonymous, hostNames, insecure, readToken, token } = settings;
   const isConfigured = insecure ||
     (token ?? readToken ?? anonymous) !== undefined;
@@ -72,7 +74,6 @@ export function prepareServer(
       token: token ?? file?.token,
       hostNames: [name, ...names],
     }, { isStandalone: true });
-    const where = { host: name, port: Number(port) };
     const connections = new Connections({
       maxConnections: MAX_CONNECTIONS,
     });

@@ -32,6 +32,11 @@ export interface OpenedStorage {
    * or foreign one.
    */
   readonly storageId: string;
+  /**
+   * The absolute path of the data, if it is in the file system. The host logs it
+   * when it starts without data.
+   */
+  readonly path?: string | undefined;
   /** All groups that were written and not destroyed. */
   readonly groups: readonly StoredGroup[];
   /**

@@ -32,12 +32,7 @@
 import * as z from "zod/mini";
 import type { TcpTransportOptions } from "../../transports/tcp/mod.ts";
 import type { AdminServerOptions } from "../admin/server.ts";
-import {
-  ofType,
-  type OptionShape,
-  parseOptions,
-  text,
-} from "../codec/options.ts";
+import { ofType, type OptionShape, parseOptions } from "../codec/options.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import type { Storage } from "../contracts/storage.ts";
@@ -110,7 +105,8 @@ export interface ServerMemberOptions<C, R, Q, A, E = C>
   readonly machine?: ExtendedMachine<C, R, Q, A, E> | undefined;
   /**
    * The directory for the write-ahead log and the snapshots. Set either this
-   * option or `storage`. Each member needs its own directory.
+   * option or `storage`. Each member needs its own directory. A path with kept
+   * quotes, a carriage return or an unexpanded `~` is refused.
    */
   readonly directory?: string | undefined;
   /**
@@ -175,7 +171,7 @@ function anObject<T>(): z.ZodMiniType<T, T> {
 const OPTIONS = z.strictObject(
   {
     ...MEMBER_OPTIONS,
-    directory: z.optional(text()),
+    directory: z.optional(z.string()),
     secret: z.optional(z.custom<TcpTransportOptions["secret"]>()),
     tcp: z.optional(anObject<Omit<TcpTransportOptions, "secret">>()),
     admin: z.optional(anObject<AdminServerOptions>()),

@@ -31,6 +31,7 @@
  * @module
  */
 import * as z from "zod/mini";
+import { withoutTrailingComma } from "../codec/kinds/list.ts";
 import { callback, parseOptions } from "../codec/options.ts";
 import type { MachineHooks, StateMachine } from "../contracts/state_machine.ts";
 import { SystemClock } from "../util/clock.ts";
@@ -117,7 +118,7 @@ export function connect<NewMachine extends () => unknown>(
 ): ClientFor<NewMachine> {
   parseOptions("Cannot connect", OPTIONS, options);
   checkPlatform();
-  const addresses = [urls].flat().map((url) => {
+  const addresses = withoutTrailingComma([urls].flat()).map((url) => {
     const address = url ? resolveUrl(url) : "";
     if (/^https?:[^?#]+$/.test(address)) return address.replace(/\/$/, "");
     throw new TypeError(

@@ -26,7 +26,9 @@
  * @module
  */
 import * as z from "zod/mini";
-import { callback, parseOptions, text, wholeNumber } from "../codec/options.ts";
+import { resolveDataPath } from "../../storage/node/data_path.ts";
+import { PATH } from "../codec/kinds/path.ts";
+import { callback, parseOptions, wholeNumber } from "../codec/options.ts";
 import { startMember } from "../member/mod.ts";
 import { runDetached } from "../util/async_context.ts";
 import { systemClock } from "../util/clock.ts";
@@ -49,10 +51,10 @@ const MAX_PART_BYTES = 512 << 10;
 
 // `startMember` checks all other options.
 const OPTIONS = z.object({
-  directory: text(),
+  directory: z.string(),
   machine: z.optional(z.never("no machine, because the database has its own")),
-  importFrom: z.optional(text()),
-  extensions: z.optional(z.array(text())),
+  importFrom: z.optional(PATH),
+  extensions: z.optional(z.array(PATH)),
   setup: z.optional(callback()),
   turnMs: z.optional(wholeNumber(0)),
   limits: z.optional(z.object({
@@ -104,6 +106,7 @@ export async function openDatabase(
   const { extensions, importFrom, setup, turnMs = 200, ...member } = options;
   const { clock = systemClock(), directory, limits, signal, transport } =
     member;
+  resolveDataPath("Cannot open the database: directory", directory);
   // Fail fast on an old runtime, a missing extension or a faulty `setup`.
   new Connection(":memory:", "read", options).close();
   const machine = new SqliteMachine({ clock, directory, extensions, setup });

@@ -58,7 +58,7 @@ const MAX_LINE_LENGTH = 4_000;
 const MAX_STACK_LINES = 60;
 
 /** These events are never throttled, and reach standard error at any level. */
-const ALWAYS_LOGGED: readonly string[] = ["deletion", "shutdown"];
+const ALWAYS_LOGGED: readonly string[] = ["deletion", "newLog", "shutdown"];
 
 /**
  * Makes untrusted text safe to print as one line of a terminal or a log. It

@@ -21,8 +21,8 @@ import type { AnyGroup, GroupOf } from "../host/raft_group.ts";
 import {
   checkGroupId,
   GROUP_OPTIONS,
+  HOST_ADDRESS,
   HOST_OPTIONS,
-  NAME,
 } from "../host/settings.ts";
 import {
   callback,
@@ -90,7 +90,7 @@ const {
 const OPTIONS = z.strictObject(
   {
     ...SHARED_OPTIONS,
-    address: NAME,
+    address: HOST_ADDRESS,
     workers: wholeNumber(),
     lostStorages: z._default(
       z.array(z.string(), { error: "a list of ids" }),

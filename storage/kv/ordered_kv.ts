@@ -104,6 +104,8 @@ export interface KvLimits {
 export interface OrderedKv {
   /** Names the database in error messages, for example by its path. */
   readonly name: string;
+  /** The absolute path of the database, if it is a file. */
+  readonly path?: string | undefined;
   /** Limits of the engine. */
   readonly limits: KvLimits;
   /**

@@ -112,6 +112,8 @@ export async function openSqliteKv(
   const driver = custom ?? runtimeDriver();
   const folder = await import("./database_folder.ts");
   const { JournalGuard, requireJournal } = await import("./journal_guard.ts");
+  const { resolveDataPath } = await import("../node/data_path.ts");
+  const absolute = resolveDataPath("Cannot open a database: path", path);
   const lock = await folder.lockDatabase(path);
   let database: SqliteDatabase | undefined;
   let journal: JournalGuard | undefined;
@@ -124,7 +126,14 @@ export async function openSqliteKv(
       const problems = folder.folderProblems(path);
       const checkFiles = folder.guardDatabase(path);
       journal = new JournalGuard(path, "sqlite", driver);
-      return new SqliteKv(database, path, lock, problems, checkFiles, journal);
+      return new SqliteKv(
+        database,
+        { name: path, path: absolute },
+        lock,
+        problems,
+        checkFiles,
+        journal,
+      );
     });
   } catch (error) {
     try {
@@ -208,6 +217,7 @@ function readCount(
 
 class SqliteKv implements OrderedKv {
   readonly name: string;
+  readonly path: string;
   readonly limits: KvLimits = LIMITS;
   readonly isExclusive = true;
   readonly problems: OrderedKv["problems"];
@@ -229,7 +239,7 @@ class SqliteKv implements OrderedKv {
 
   constructor(
     database: SqliteDatabase,
-    path: string,
+    { name, path }: { name: string; path: string },
     lock: DirectoryLock,
     problems: OrderedKv["problems"],
     checkFiles: FileCheck,
@@ -238,10 +248,11 @@ class SqliteKv implements OrderedKv {
     this.#journal = journal;
     this.#checkFiles = checkFiles;
     this.problems = problems;
-    this.name = path;
+    this.name = name;
+    this.path = path;
     this.#lock = lock;
     this.#database = database;
-    this.#table = new SqlTable(path, (sql) => database.prepare(sql));
+    this.#table = new SqlTable(name, (sql) => database.prepare(sql));
   }
 
   // deno-lint-ignore require-await -- a rejection, never a throw

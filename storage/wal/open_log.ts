@@ -131,6 +131,7 @@ async function openLocked(
     );
     const opened = {
       storageId: owner.identity.storageId,
+      path: directory,
       groups,
       repairs,
       problems: () => fileSystem.checkPermissions?.(directory) ?? [],

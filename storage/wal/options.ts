@@ -4,7 +4,7 @@
  * @module
  */
 import * as z from "zod/mini";
-import { resolve } from "node:path";
+import { resolveDataPath } from "../node/data_path.ts";
 import { STORAGE_ID, TAIL_BYTES } from "../common/options.ts";
 import {
   type OptionShape,
@@ -97,7 +97,7 @@ const MAX_RETAINED = 1_000_000;
 
 const OPTIONS = z.strictObject(
   {
-    directory: z.pipe(z.string(), z.transform((path) => resolve(path))),
+    directory: z.string(),
     segmentBytes: z._default(wholeNumber(256, 1 << 30), 64 << 20),
     flush: z._default(z.enum(["fdatasync", "none"]), "fdatasync"),
     tuning: z.prefault(
@@ -128,5 +128,9 @@ export function readOptions(options: WalStorageOptions): WalSettings {
     OPTIONS,
     options,
   );
-  return { ...parsed, ...tuning };
+  const directory = resolveDataPath(
+    "Cannot open the log: directory",
+    parsed.directory,
+  );
+  return { ...parsed, ...tuning, directory };
 }

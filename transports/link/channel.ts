@@ -4,19 +4,19 @@
  *
  * @module
  */
+import {
+  describeBadAddress,
+  formatHostPort,
+  type HostPort,
+  parseHostPort,
+} from "../../src/codec/kinds/address.ts";
 import type { CredentialStatus } from "../../src/contracts/transport.ts";
 import { isUtf8Text } from "../../src/util/utf8_text.ts";
 import { hasWildcardHost } from "../../src/util/websocket_url.ts";
 import { brandClass } from "../../src/util/brand.ts";
-import { redactUrls } from "../../src/util/redact.ts";
 
-/** A host and a port. */
-export interface HostPort {
-  /** Host name or IP address, without brackets. */
-  readonly host: string;
-  /** Port number, 1 to 65535. */
-  readonly port: number;
-}
+export type { HostPort };
+export { formatHostPort as formatAddress };
 
 /** The host and port to dial. */
 export interface DialTarget extends HostPort {
@@ -204,19 +204,11 @@ export class HandshakeError extends Error {
  * @throws {RangeError} If the address has another form.
  */
 export function parseAddress(address: string): HostPort {
-  const match =
-    /^(?:\[([0-9a-fA-F:.]+(?:%[\w.-]+)?)\]|([^:[\]\s/]+)):(\d{1,5})$/
-      .exec(address);
-  const host = match?.[1] ?? match?.[2];
-  const port = Number(match?.[3]);
-  if (host === undefined || !(port <= 65_535)) {
-    throw new RangeError(
-      `Cannot parse an address: it is "${
-        redactUrls(address)
-      }", expected "host:port"`,
-    );
-  }
-  return { host, port };
+  const parsed = parseHostPort(address);
+  if (parsed !== undefined) return parsed;
+  throw new RangeError(
+    `Cannot parse an address: it ${describeBadAddress(address)}`,
+  );
 }
 
 /**
@@ -230,9 +222,4 @@ export function checkPeerAddress(address: string): void {
   throw new RangeError(
     `Cannot use the address "${address}": it must be a "host:port" that other hosts can reach`,
   );
-}
-
-/** The inverse of {@linkcode parseAddress}. */
-export function formatAddress({ host, port }: HostPort): string {
-  return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
 }

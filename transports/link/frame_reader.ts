@@ -60,9 +60,26 @@ const FIRST_PART_BYTES = 64 << 10;
 /** Number of `isSlow` calls before a frame's transfer rate starts to count. */
 const UNCOUNTED_CHECKS = 3;
 
-/** The first two bytes of a TLS connection. */
-const TLS_HANDSHAKE = 0x1603;
 const NOTHING = new Uint8Array(0);
+
+/** Names the protocol that a peer's first four bytes belong to, if it is known. */
+function describeProtocol(header: Uint8Array): string | undefined {
+  const start = String.fromCharCode(...header.subarray(0, 4));
+  // A TLS client starts with a handshake, and a server rejects us with an alert.
+  if (start.startsWith("\x16\x03")) {
+    return "the peer uses TLS, but this host does not";
+  }
+  if (start.startsWith("\x15\x03")) {
+    return "the peer uses TLS, but this host does not. If this is its HTTPS port, use its Raft port in `members`";
+  }
+  if (start === "HTTP") {
+    return "the peer is an HTTP server. Use its Raft port in `members`, not its HTTP port";
+  }
+  if (/^(GET |HEAD|POST|PUT |DELE|PATC|OPTI|PRI )/.test(start)) {
+    return "the peer sent an HTTP request to this Raft port. A client needs the HTTP port, and all members need the same transport";
+  }
+  return undefined;
+}
 
 /** Reads frames from one channel. */
 export class FrameReader {
@@ -188,9 +205,10 @@ export class FrameReader {
     if (declared > this.maxBytes) {
       throw new RaftError(
         "frameTooLarge",
-        declared >>> 16 === TLS_HANDSHAKE
-          ? "Cannot read a frame: the peer uses TLS, but this host does not"
-          : `Cannot read a frame: its length is ${declared} bytes, expected at most ${this.maxBytes}`,
+        `Cannot read a frame: ${
+          describeProtocol(this.#header) ??
+            `its length is ${declared} bytes, expected at most ${this.maxBytes}`
+        }`,
       );
     }
     if (declared < MIN_FRAME_LENGTH) {

@@ -114,7 +114,7 @@ export function refuseUnknownHost(
   // Browsers always send `Host`, so a request without it is not from a web
   // page.
   if (host === "" || ADDRESS.test(name) || names.includes("*")) return;
-  if (names.some((known) => known.toLowerCase() === name)) return;
+  if (names.some((known) => known.trim().toLowerCase() === name)) return;
   throw new HttpError(
     403,
     "foreignPage",

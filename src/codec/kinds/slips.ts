@@ -4,6 +4,7 @@
  * @module
  */
 import * as z from "zod/mini";
+import { redactUrls } from "../../util/redact.ts";
 
 /** A pattern, and what is wrong with a text that matches it. */
 export type Slip = readonly [pattern: RegExp, cause: string];
@@ -24,18 +25,27 @@ export function describeSlip(
 ): string | undefined {
   const cause = slips.find(([pattern]) => pattern.test(text))?.[1];
   if (cause === undefined) return undefined;
-  return text === "" ? "empty" : `${JSON.stringify(text)}, which ${cause}`;
+  if (text === "") return "empty";
+  return `${JSON.stringify(redactUrls(text))}, which ${cause}`;
 }
 
-/**
- * A string without slips. The message of an issue completes "expected …", and
- * its `params.found` follows the subject, as `parseOptions` needs them.
- */
+/** A string that passes {@linkcode noSlips}. */
 export function withoutSlips(
   expected: string,
   slips: readonly Slip[] = SLIPS,
 ): z.ZodMiniString<string> {
-  return z.string().check(({ value, issues }) => {
+  return z.string().check(noSlips(expected, slips));
+}
+
+/**
+ * Refuses slips. The message of an issue completes "expected …", and its
+ * `params.found` follows the subject, as `parseOptions` needs them.
+ */
+export function noSlips(
+  expected: string,
+  slips: readonly Slip[] = SLIPS,
+): z.core.$ZodCheck<string> {
+  return z.check<string>(({ value, issues }) => {
     const slip = describeSlip(value, slips);
     if (slip === undefined) return;
     issues.push({
@@ -43,6 +53,8 @@ export function withoutSlips(
       input: value,
       message: expected,
       params: { found: `is ${slip}` },
+      // Lets a union report this issue instead of its own.
+      continue: true,
     });
   });
 }

@@ -4,7 +4,8 @@
  * @module
  */
 import fs from "node:fs";
-import { dirname, join, resolve } from "node:path";
+import { dirname, join } from "node:path";
+import { resolveDataPath } from "../../../storage/node/data_path.ts";
 import {
   nodeFileSystem,
   removePath,
@@ -55,7 +56,7 @@ export class BackupDirectory {
   readonly #path: string;
 
   constructor(path: string) {
-    this.#path = resolve(path);
+    this.#path = resolveDataPath("Cannot store backups: the directory", path);
   }
 
   async list(): Promise<string[]> {

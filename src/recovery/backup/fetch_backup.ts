@@ -4,12 +4,12 @@
  * @module
  */
 import * as z from "zod/mini";
+import { PATH } from "../../codec/kinds/path.ts";
 import {
   abortSignal,
   callback,
   type OptionShape,
   parseOptions,
-  text,
 } from "../../codec/options.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import {
@@ -38,7 +38,7 @@ export interface FetchBackupOptions extends AdminAddress {
 const OPTIONS = z.strictObject(
   {
     ...ADMIN_ADDRESS,
-    file: text(),
+    file: PATH,
     progress: z.optional(callback<ProgressListener>()),
     signal: z.optional(abortSignal()),
   } satisfies OptionShape<FetchBackupOptions>,

@@ -10,6 +10,7 @@
  * @module
  */
 import * as z from "zod/mini";
+import { PATH } from "../../codec/kinds/path.ts";
 import { findDatabaseKind } from "../../../storage/node/database_kind.ts";
 import { resolveLinks } from "../../../storage/node/file_system.ts";
 import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
@@ -42,7 +43,7 @@ import { createGroupWriter, storageSource } from "./group_writer.ts";
 const OPTIONS = z.strictObject(
   {
     ...PLAN_OPTIONS,
-    directory: text(),
+    directory: PATH,
     storageId: z.optional(text()),
     only: z.optional(z.strictObject({
       group: z.union([wholeNumber(1, TOMBSTONE_GROUP - 1), text()]),

@@ -5,6 +5,8 @@
  * @module
  */
 import * as z from "zod/mini";
+import { ADDRESS } from "../../codec/kinds/address.ts";
+import { NEW_NAME } from "../../codec/kinds/name.ts";
 import { describeInterruption } from "../../codec/host_records.ts";
 import {
   type OptionShape,
@@ -74,9 +76,9 @@ export interface ForceFromOptions {
 type PlanOptions = Omit<ForceFromOptions, "from" | "storage">;
 
 export const PLAN_OPTIONS: OptionShape<PlanOptions, PlanOptions> = {
-  deployment: utf8Text(),
+  deployment: z.pipe(utf8Text(), NEW_NAME),
   id: wholeNumber(),
-  address: z.optional(utf8Text()),
+  address: z.optional(z.pipe(utf8Text(), ADDRESS)),
   others: z.optional(z.array(text())),
   skipRevisions: z.optional(wholeNumber(1, MAX_SKIP)),
 };

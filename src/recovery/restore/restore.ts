@@ -6,6 +6,9 @@
 import fs from "node:fs";
 import { basename, dirname } from "node:path";
 import * as z from "zod/mini";
+import { ADDRESS } from "../../codec/kinds/address.ts";
+import { NEW_NAME } from "../../codec/kinds/name.ts";
+import { PATH } from "../../codec/kinds/path.ts";
 import { nodeFileSystem } from "../../../storage/node/file_system.ts";
 import { holdsLog, KEPT_PREFIX } from "../../../storage/wal/directory.ts";
 import { WalStorage } from "../../../storage/wal/mod.ts";
@@ -27,7 +30,6 @@ import {
   callback,
   type OptionShape,
   parseOptions,
-  text,
   utf8Text,
   wholeNumber,
 } from "../../codec/options.ts";
@@ -118,16 +120,16 @@ export interface RestoreOptions {
 
 const OPTIONS = z.strictObject(
   {
-    file: text(),
-    others: z._default(z.array(text()), []),
-    directory: z.optional(text()),
+    file: PATH,
+    others: z._default(z.array(PATH), []),
+    directory: z.optional(PATH),
     storage: z.optional(STORAGE),
-    deployment: utf8Text(),
+    deployment: z.pipe(utf8Text(), NEW_NAME),
     group: z.optional(wholeNumber()),
     id: wholeNumber(),
     members: z.array(z.object({
       id: wholeNumber(),
-      address: utf8Text(),
+      address: z.pipe(utf8Text(), ADDRESS),
       // Otherwise a witness would silently become a voter with all the data.
       role: z.optional(
         z.literal("voter", {

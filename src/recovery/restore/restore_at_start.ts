@@ -5,10 +5,10 @@
  * @module
  */
 import * as z from "zod/mini";
+import { PATH } from "../../codec/kinds/path.ts";
 import {
   type OptionShape,
   parseOptions,
-  text,
   wholeNumber,
 } from "../../codec/options.ts";
 import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
@@ -36,7 +36,7 @@ const OPTIONS = z.object({
   recovery: z.object({
     restore: z.strictObject(
       {
-        file: text(),
+        file: PATH,
         sameDeployment: z.optional(z.boolean()),
         skipRevisions: z.optional(wholeNumber(1, MAX_SKIP)),
       } satisfies OptionShape<RestoreAtStart>,

@@ -82,7 +82,7 @@ describe("RaftHost.startGroup() refuses", () => {
       [
         "a member without address",
         { members: [...two, { id: 3, address: "" }] },
-        "address has 0 characters",
+        "address is empty",
       ],
       [
         "an ill-formed address",
@@ -324,7 +324,7 @@ describe("RaftHost.start() refuses", () => {
       ["an empty address", { address: "" }, RangeError],
       ["a name that is too long", { deployment: "x".repeat(300) }, RangeError],
       ["an ill-formed deployment", { deployment: "\ud800" }, RangeError],
-      ["a byte order mark in an address", { address: "\ufeffa:1" }, RangeError],
+      ["a byte order mark in an address", { address: "a\ufeff:1" }, RangeError],
       ["an empty client address", { clientAddress: "" }, RangeError],
       ["a tick of 0 ms", { tuning: { tickMs: 0 } }, RangeError],
       [
