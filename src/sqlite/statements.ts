@@ -49,9 +49,13 @@ export function isQuery(sql: string): boolean {
     /^\s*with\b/i.test(sql) && !/\b(?:into|update|delete)\b/i.test(sql);
 }
 
-/** Strips a script's comments and normalizes its whitespace. */
+/**
+ * Strips a script's comments and normalizes its whitespace. In quoted text, it
+ * normalizes only line endings, which depend on the Git checkout.
+ */
 export function normalize(sql: string): string {
-  return Array.from(split(sql), ([, tokens]) => tokens.join(" ")).join("; ");
+  return Array.from(split(sql), ([, tokens]) => tokens.join(" ")).join("; ")
+    .replaceAll("\r\n", "\n");
 }
 
 export function split(sql: string): Generator<[string, string[]]> {

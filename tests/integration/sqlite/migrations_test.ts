@@ -1,9 +1,12 @@
 /** Tests migrations and imports. */
 import { assert, assertEquals, assertRejects } from "@std/assert";
+import fc from "fast-check";
+import { Buffer } from "node:buffer";
 import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
 import { DatabaseSync } from "node:sqlite";
 import { describe, it } from "node:test";
 import { openDatabase, SqlError } from "@balsa/raft/sqlite";
+import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { alone, assertValues, openThree } from "./members.ts";
 
@@ -27,6 +30,56 @@ describe("migrate", () => {
       "migration 2 differs",
     );
     await assertValues(db, [1]);
+  });
+
+  it("accepts any checkout of a script on any member, but no edit of its text", async () => {
+    await using three = await openThree();
+    const checkout = fc.tuple(fc.boolean(), fc.boolean())
+      .map(([hasBom, isCrlf]) => (script: string) =>
+        (hasBom ? "\ufeff" : "") +
+        (isCrlf ? script.replaceAll("\n", "\r\n") : script)
+      );
+    const insert = (text: string) =>
+      `-- A row\nINSERT INTO t\nVALUES ('${text}');\n`;
+    const applied = [TABLE];
+    await fc.assert(
+      fc.asyncProperty(
+        fc.string({ unit: fc.constantFrom("\n", " ", "a", ";", "--") }),
+        fc.array(checkout, { minLength: 3, maxLength: 3 }),
+        fc.constantFrom("\n", " ", "\r", "\ufeff"),
+        async (line, checkouts, edit) => {
+          const text = `a\n${line}`;
+          const edited = [...applied, insert(text + edit)];
+          applied.push(insert(text));
+          await Promise.all(three.all.map(async (db, at) => {
+            const checkOut = present(checkouts[at]);
+            await db.migrate(applied.map(checkOut));
+            await assertRejects(
+              () => db.migrate(edited.map(checkOut)),
+              RangeError,
+              `migration ${applied.length} differs`,
+            );
+          }));
+        },
+      ),
+      { numRuns: 12, seed: 1, endOnFailure: true },
+    );
+    const [rows, ...others] = await Promise.all(
+      three.all.map((db) => db.all("SELECT a FROM t")),
+    );
+    assertEquals(rows?.length, 12);
+    assertEquals(others, [rows, rows]);
+  });
+
+  it("runs and records a script as given, as earlier releases did", async () => {
+    await using db = await openDatabase(alone());
+    const script = `\ufeff${TABLE};\r\nINSERT INTO t VALUES ('a\r\nb')`;
+    await db.migrate([script]);
+    await db.migrate([script.slice(1).replaceAll("\r", "")]);
+    assertEquals(await db.all("SELECT a FROM t"), [{ a: "a\r\nb" }]);
+    assertEquals(await db.all("SELECT hex(sql) AS hex FROM balsa_migrations"), [
+      { hex: Buffer.from(script).toString("hex").toUpperCase() },
+    ]);
   });
 
   it("rolls back only the failed script, which can be corrected", async () => {
