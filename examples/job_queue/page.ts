@@ -2,7 +2,6 @@
 /** The script of the live page. `deno task build:queue:page` bundles it. */
 import { connect } from "@balsa/raft/client";
 import type { newQueue } from "./machine.ts";
-import { claimNext } from "./worker.ts";
 
 const $ = (id: string) => document.getElementById(id) as HTMLInputElement;
 const report = (error: unknown) => $("error").textContent = `${error}`;
@@ -30,8 +29,15 @@ onClick("add", async () => {
   await queue.commands.add({ body: $("body").value }, { idempotencyKey });
   idempotencyKey = newKey();
 });
-onClick("finish", async () => queue.commands.ack(await claimNext(queue)));
-onClick("abandon", () => claimNext(queue, { visibilityMs: 2_000 }));
+onClick("finish", async () => queue.commands.ack(await claim()));
+onClick("abandon", () => claim({ visibilityMs: 2_000 }));
+
+// Unlike a worker, a button must not wait for a job that someone adds later.
+async function claim(options: { visibilityMs?: number } = {}) {
+  const job = await queue.commands.claim(options);
+  if (job === null) throw new Error("No job is ready. Add one first");
+  return job;
+}
 
 // A live query fails over by itself, but ends if no member answers for 10 s.
 async function follow<T>(results: AsyncIterable<T>, show: (result: T) => void) {

@@ -4,6 +4,7 @@ import { type ClientFor, connect } from "@balsa/raft/client";
 import { assert, assertEquals, assertNotEquals } from "@std/assert";
 import type { Page, Request } from "playwright-core";
 import type { newQueue } from "../../../../examples/job_queue/machine.ts";
+import { decodeCbor } from "../../../../src/codec/cbor.ts";
 import { present } from "../../../support/present.ts";
 import { NEEDS_BROWSER, useBrowser } from "../../../support/e2e/browser.ts";
 import { withCluster } from "../../../support/e2e/examples/job_queue/operator.ts";
@@ -19,8 +20,17 @@ interface Tab {
   readonly shown: number[];
 }
 
+/** The client sends CBOR, in which each input is encoded separately. */
+function bodyOf(request: Request) {
+  const bytes = request.postDataBuffer();
+  return bytes && decodeCbor(bytes) as {
+    type: string;
+    calls: { name: string; idempotencyKey: string; input: Uint8Array }[];
+  };
+}
+
 function isLive(request: Request): boolean {
-  return request.postDataJSON()?.type === "live";
+  return bodyOf(request)?.type === "live";
 }
 
 /** Opens the page at `url`, and makes `liveUrl` serve its live queries at first. */
@@ -56,10 +66,12 @@ function capture(page: Page, name: string): Promise<unknown> {
 /** The job is added, but the page sees a failure, and its user tries again. */
 async function addAfterFailure(page: Page, queue: ClientFor<typeof newQueue>) {
   await page.route("**/rpc/v1", async (route) => {
-    const call = route.request().postDataJSON()?.calls[0];
+    const call = bodyOf(route.request())?.calls[0];
     if (call?.name !== "add") return await route.continue();
     const { idempotencyKey, input } = call;
-    await queue.commands.add(input, { idempotencyKey });
+    await queue.commands.add(decodeCbor(input) as { body: string }, {
+      idempotencyKey,
+    });
     await route.fulfill({ status: 403 });
   });
   await press(page, "#add");
@@ -74,6 +86,30 @@ async function press(page: Page, id: string): Promise<void> {
 }
 
 describe("the live page of the job queue", () => {
+  it(
+    "says that no job is ready, and leaves a later job alone",
+    NEEDS_BROWSER,
+    () =>
+      withCluster({}, async ({ operator, servers }) => {
+        await operator.grow(servers.all.slice(0, 3));
+        const { url } = present(servers.members[0]);
+        const queue = connect<typeof newQueue>(`${url}/rpc`);
+        for (const [done, button] of ["#finish", "#abandon"].entries()) {
+          const page = await open(url);
+          await press(page, button);
+          await see(page, "#error", "Error: No job is ready. Add one first");
+          await queue.commands.add({ body: "later" });
+          await see(page, "#ready", "1");
+          const stats = await queue.queries.stats();
+          assertEquals(stats, { ready: 1, claimed: 0, dead: 0, done });
+          await press(page, "#finish");
+          await see(page, "#done", `${done + 1}`);
+          assertEquals(await page.locator("#error").innerText(), "");
+          await page.close();
+        }
+      }),
+  );
+
   it(
     "never goes back in time across a kill -9 of the leader that serves it",
     NEEDS_BROWSER,
