@@ -4,6 +4,8 @@
  * @module
  */
 import * as z from "zod/mini";
+import { NEW_NAME } from "../../codec/kinds/name.ts";
+import { describeRefusal } from "../../codec/kinds/slips.ts";
 import { actionError } from "../../contracts/errors.ts";
 import type { LocalGroup } from "../../host/local_group.ts";
 import { NAME } from "../../host/settings.ts";
@@ -41,7 +43,7 @@ export async function createGroup(
   given: CreateGroupOptions,
 ): Promise<LocalGroup> {
   const wait = steps.begin("create", name, given, CREATE_OPTIONS);
-  checkNewName(wait, name);
+  checkReservedName(wait, name);
   if ("backup" in given || given.from || given.replace || given.timers) {
     throw new TypeError(
       `${wait.action}: to restore a group, \`backup\` must be the result of member.backup() or a stream of bytes, such as createReadStream(path)`,
@@ -50,6 +52,7 @@ export async function createGroup(
   const options = { ...given };
   const { list } = steps.groups;
   return await takeName(steps, name, wait, async () => {
+    if (!list.all.has(name)) checkNewName(wait.action, name);
     const unclaimed = list.unclaimed().find(({ owner }) => owner === name);
     const change = request(name, unclaimed, options);
     const result = await steps.change(`create ${name}`, change, wait, options);
@@ -59,8 +62,19 @@ export async function createGroup(
   });
 }
 
-/** @throws {RangeError} If no new group may have this name. */
-export function checkNewName({ action }: CatalogWait, name: string): void {
+/**
+ * Checks a name that neither the list nor a backup has. Earlier releases accepted
+ * slips, and their groups must remain usable.
+ *
+ * @throws {RangeError} If the name has a slip, such as a trailing space.
+ */
+export function checkNewName(action: string, name: string): void {
+  const refusal = describeRefusal(NEW_NAME, name);
+  if (refusal) throw new RangeError(`${action}: the name ${refusal}`);
+}
+
+/** @throws {RangeError} If no group may have this name. */
+export function checkReservedName({ action }: CatalogWait, name: string): void {
   if (name.startsWith(NUMBER_PREFIX)) {
     throw new RangeError(
       `${action}: the prefix "${NUMBER_PREFIX}" is reserved for selecting a group by its number`,

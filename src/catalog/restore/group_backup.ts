@@ -14,6 +14,7 @@ import { readSessions } from "../../rsm/session_snapshot.ts";
 import type { Clock } from "../../util/clock.ts";
 import { isObject } from "../../util/is_object.ts";
 import { noop } from "../../util/tasks.ts";
+import { checkNewName } from "../calls/creation.ts";
 import { CATALOG_GROUP, isPermanent } from "../list/entries.ts";
 import { Entries } from "../list/view.ts";
 import type { CreateGroupOptions } from "../types.ts";
@@ -96,7 +97,8 @@ export async function readGroupNumbers(
  * the one that the backup's catalog calls `from`, which defaults to `name`.
  *
  * @throws {RangeError} If that group is not in the backup. Unless `from` or
- * `replace` is given, the only group may have any name.
+ * `replace` is given, the only group may have any name. Also if `name` is new and
+ * has a slip.
  */
 export async function readNamedGroup(
   backup: AsyncIterable<Uint8Array>,
@@ -117,6 +119,8 @@ export async function readNamedGroup(
       requireName(action, { found, wanted: from ?? name });
     }
     if (groupCount === 1 || group === wanted) {
+      const storedName = groupCount === 1 ? found : from ?? name;
+      if (!replace && storedName !== name) checkNewName(action, name);
       isFound = true;
       await visit(reader);
     } else if (group === CATALOG_GROUP) {

@@ -15,7 +15,11 @@ import {
   runStep,
   toError,
 } from "../calls/call_steps.ts";
-import { checkNewName, CREATE_OPTIONS, takeName } from "../calls/creation.ts";
+import {
+  checkReservedName,
+  CREATE_OPTIONS,
+  takeName,
+} from "../calls/creation.ts";
 import {
   decideAcceptance,
   decideDraft,
@@ -66,7 +70,7 @@ export async function restoreNamedGroup(
       ...steps.begin("restore", name, given, CREATE_OPTIONS, RESTORE_MS),
       outcome: "notAppended",
     } as const;
-    checkNewName(wait, name);
+    checkReservedName(wait, name);
     if (given.ifMissing === true) {
       throw new RangeError(
         `${wait.action}: \`ifMissing\` cannot be combined with \`backup\`, because an existing group would be mistaken for the restored one. Use \`idempotencyKey\` to retry a restore`,

@@ -6,6 +6,7 @@ import { adminApp } from "@balsa/raft/admin";
 import { startCatalog } from "@balsa/raft/catalog";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import fc from "fast-check";
+import { request } from "../../../src/catalog/list/changes.ts";
 import { formatLabels } from "../../../src/metrics/text.ts";
 import { assertRefused, call, TOKEN } from "../../support/admin/cluster.ts";
 import { addressOf, withHosts } from "../../support/catalog/hosts.ts";
@@ -56,7 +57,11 @@ it("a name selects its own group or none, on every route", () =>
         }
       };
       await assertAbsent();
-      const { commands, group } = await catalog.create(name);
+      // As an earlier release did, which accepted spaces and line breaks.
+      await catalog.member.propose(request(name, undefined));
+      const { commands, group } = await catalog.create(name, {
+        ifMissing: true,
+      });
       await call(app, `POST ${path}/data/call`, { name: "add" });
       assertEquals(await commands.add(), 2, name);
       for (const text of [name, `number:${group}`]) {

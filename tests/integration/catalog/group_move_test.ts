@@ -14,6 +14,8 @@ import { MemoryStorage } from "@balsa/raft/testing";
 import { getRequestListener } from "@hono/node-server";
 import { Hono } from "hono";
 import * as z from "zod/mini";
+import fc from "fast-check";
+import { request } from "../../../src/catalog/list/changes.ts";
 import {
   addressOf,
   type Hosts,
@@ -273,6 +275,61 @@ async function recover(
   hosts.disks.set(id, storage);
   return await startCluster(hosts, deployment, [id]);
 }
+
+describe("A name with a slip", () => {
+  const slips = fc.sample(
+    fc.tuple(fc.constantFrom(..." \t\r\n\u00a0\ufeff\u200b"), fc.boolean())
+      .map(([slip, isFirst]) => isFirst ? slip + NAME : NAME + slip),
+    { numRuns: 4, seed: 1 },
+  );
+  const restoreAs = (cluster: Cluster, name: string, ...rest: string[]) =>
+    cluster.groups("restore", name, ...rest, "--timers=keep");
+
+  it("is refused for a new group, on every path", () =>
+    withClusters(async (east) => {
+      const file = await backUp(east);
+      const whole = join(temporaryDirectory(), "backup");
+      assertEquals((await east.run("backup", whole)).err, "");
+      for (const name of ["acme\r", "acme ", '"acme"', ...slips]) {
+        for (const options of [{}, { ifMissing: true }, { force: true }]) {
+          const create = () => east.catalog.create(name, options);
+          await assertRejects(create, RangeError, "a plain name");
+        }
+        const runs = [
+          await east.groups("create", name),
+          await restoreAs(east, name, file),
+          await restoreAs(east, name, file, `--from=${NAME}`),
+          await restoreAs(east, name, whole, `--from=${NAME}`),
+        ];
+        for (const { err } of runs) assertMentions(err, "a plain name");
+      }
+      await east.catalog.create("Acme & Söhne's");
+      const names = east.catalog.list().map(({ name }) => name);
+      assertEquals(names, ["Acme & Söhne's", NAME]);
+    }));
+
+  it("stays usable if an earlier release has stored it", () =>
+    withClusters(async (east, west) => {
+      for (const name of ["acme\r", "acme "]) {
+        await east.catalog.member.propose(request(name, undefined));
+        const tenant = await east.catalog.create(name, { ifMissing: true });
+        await tenant.commands.add(7);
+        await failure(east.catalog.create(name), "groupExists");
+        const file = join(temporaryDirectory(), "backup");
+        const to = [`--to=${west.url}`, `--to-token-file=${west.tokenFile}`];
+        const runs = [
+          await east.groups("backup", name, file),
+          await restoreAs(east, name, file, "--replace"),
+          await restoreAs(east, `clean${name.charCodeAt(4)}`, file),
+        ];
+        assertEquals(await east.catalog.delete(name), true);
+        runs.push(await restoreAs(east, name, file));
+        runs.push(await east.groups("move", name, ...to));
+        for (const { code, err } of runs) assertEquals(code, 0, err);
+        assertEquals(await (await west.catalog.open(name))?.queries.total(), 7);
+      }
+    }));
+});
 
 describe("A move", () => {
   it("uploads in parts over sockets, as a restore does", () =>
