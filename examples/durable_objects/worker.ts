@@ -16,6 +16,9 @@ export class Member extends counter.Member {}
 
 export default {
   async fetch(request: Request, env: object): Promise<Response> {
+    if (new URL(request.url).search) {
+      return new Response("Expected no query parameters\n", { status: 400 });
+    }
     const { commands, queries } = counter.connect(env);
     const total = request.method === "POST" ? commands.add(1) : queries.total();
     const headers = { "cache-control": "no-store" };

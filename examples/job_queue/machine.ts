@@ -40,7 +40,8 @@ export const newQueue = defineMachine({
   tasks: { alert: { input: z.string() } },
   commands: {
     add: {
-      input: z.object({
+      // A strict object refuses a misspelled option, instead of dropping it.
+      input: z.strictObject({
         body: z.string().max(65_536),
         maxAttempts: z.int().min(1).default(3),
       }),
@@ -52,7 +53,7 @@ export const newQueue = defineMachine({
       },
     },
     claim: {
-      input: z.object({
+      input: z.strictObject({
         visibilityMs: z.int().min(1).max(DAY_MS).default(30_000),
       }),
       run({ jobs }, { visibilityMs }, ctx) {
@@ -101,7 +102,7 @@ export const newQueue = defineMachine({
       done,
     }),
     list: {
-      input: z.object({
+      input: z.strictObject({
         status: JOB.shape.status.exclude(["claimed"]), // Those hold tokens.
         after: z.string().optional(), // The `next` of the previous page
         limit: z.int().min(1).max(100).default(100),

@@ -40,11 +40,11 @@ const migrationsFolder = `${import.meta.dirname}/migrations`;
 await db.migrate(readMigrationFiles({ migrationsFolder })).catch(exitWithError);
 const orm = connectDrizzle(db, drizzle);
 
-const newProduct = z.object({
+const newProduct = z.strictObject({
   name: z.string().regex(/^\P{C}+$/u),
   stock: z.int().min(0),
 });
-const newOrder = z.object({ product: z.int(), quantity: z.int().min(1) })
+const newOrder = z.strictObject({ product: z.int(), quantity: z.int().min(1) })
   .array().max(100);
 
 const { hostname, port } = new URL(env.HTTP_URL);
@@ -57,6 +57,7 @@ app.route(
 app.use(refuseForeignPages([hostname, ...env.HOST_NAMES?.split(",") ?? []]));
 app.use((c, next) => {
   c.header("cache-control", "no-store"); // A cache would serve old stock levels.
+  z.strictObject({}).parse(c.req.query()); // No route takes parameters.
   return next();
 });
 

@@ -49,6 +49,9 @@ app.use("/", async (c, next) => {
   return c.json(body, 503, { "cache-control": "no-store" });
 });
 app.use(except("/raft", async (c, next) => {
+  if (new URL(c.req.url).search) {
+    return c.json({ message: "Expected no query parameters" }, 400);
+  }
   await next();
   c.header("cache-control", "no-store");
   // Let a proxy give up its connections before the process exits.

@@ -8,6 +8,7 @@
  *
  * @module
  */
+import { findRepeatedField } from "../codec/json_fields.ts";
 import { findChangedNumber } from "../codec/json_numbers.ts";
 import { MAX_INPUT_VALUES } from "../codec/value_size.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
@@ -278,15 +279,15 @@ export function limitChunks(request: NodeRequest): void {
 /**
  * Parses untrusted JSON. An empty text counts as `{}`.
  *
- * @throws {RaftError} `tooLarge`, or `invalidCommand` if it is malformed or has
- * a number that would change.
+ * @throws {RaftError} `tooLarge`, or `invalidCommand` if it is malformed, or has
+ * a repeated field or a number that would change.
  */
 export function parseJson<T>(
   text: string,
   parse = (json: unknown) => json as T,
 ): T {
   checkValueCount(text);
-  const change = findChangedNumber(text);
+  const change = findChangedNumber(text) ?? findRepeatedField(text);
   if (change !== undefined) throw refusal("invalidCommand", change);
   let json: unknown;
   try {

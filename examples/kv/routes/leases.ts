@@ -9,6 +9,8 @@ import { decimal } from "../schemas.ts";
 import { type Store, write } from "../store.ts";
 
 const grantBody = z.strictObject({ ttlMs: z.int() });
+/** A renewal cannot change `ttlMs`. */
+const renewBody = z.strictObject({});
 
 export function leaseRoutes(store: Store, bodies: LimitedBodies): Hono {
   const app = new Hono();
@@ -21,6 +23,7 @@ export function leaseRoutes(store: Store, bodies: LimitedBodies): Hono {
 
   app.post("/leases/:id/keepalive", async (c) => {
     const lease = decimal.parse(c.req.param("id"));
+    await bodies.json(c.req.raw, renewBody.parse);
     const { ttlMs } = await write(c, store, { type: "renew", lease }, "lease");
     return c.json({ lease, ttlMs });
   });

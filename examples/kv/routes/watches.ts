@@ -7,10 +7,10 @@ import { Hono } from "hono";
 import { streamSSE } from "hono/streaming";
 import * as z from "zod";
 import { Refusal } from "../errors.ts";
-import { decimal, toJson, urlKey } from "../schemas.ts";
+import { decimal, parseQuery, toJson, urlKey } from "../schemas.ts";
 import type { Store } from "../store.ts";
 
-const watchQuery = z.object({
+const watchQuery = z.strictObject({
   key: urlKey.optional(),
   prefix: z.string().optional(),
   from: decimal.optional(),
@@ -22,13 +22,11 @@ export function watchRoutes(
   closing: AbortSignal,
 ): Hono {
   return new Hono().get("/watch", async (c) => {
-    const { from, ...filter } = watchQuery.parse({
-      ...c.req.query(),
-      from: c.req.header("last-event-id") ?? c.req.query("from"),
-    });
+    const { from, ...filter } = parseQuery(c, watchQuery);
+    const lastId = decimal.optional().parse(c.req.header("last-event-id"));
     // Catch up, so that the local machine has every write that came before.
     await store.barrier();
-    const after = from ?? machine.revision;
+    const after = lastId ?? from ?? machine.revision;
     if (after > machine.revision) {
       throw new Refusal(400, "future", `Revision ${after} does not exist yet`);
     }

@@ -34,8 +34,8 @@ export function admitBy(find: () => object | undefined): Admit {
  * tiny chunks are throttled, and JSON is measured before it is parsed.
  *
  * Its methods reject with a `RaftError`: `tooLarge` beyond a limit,
- * `invalidCommand` for malformed JSON or UTF-8, `timeout` if the body is cut
- * short or stalls, and `overloaded` if too many bodies are incomplete.
+ * `invalidCommand` for malformed JSON or UTF-8 or a repeated field, `timeout` if
+ * the body is cut short or stalls, and `overloaded` if too many are incomplete.
  * A body gets 10 s, plus 1 s for every 250 bytes. One of more than 16 KiB, or of
  * unknown length, also fails after 10 s of silence. On `Deno.serve`, a body that
  * arrives over HTTP/2 without a `Content-Length` is an `invalidCommand`.

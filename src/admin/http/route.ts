@@ -10,6 +10,7 @@ import type { StatusCode } from "hono/utils/http-status";
 import * as z from "zod";
 import { IDEMPOTENCY_KEY, KEY_HEADER } from "../../codec/idempotency_key.ts";
 import { isRaftError } from "../../contracts/errors.ts";
+import { findRepeatedField } from "../../codec/json_fields.ts";
 import { findChangedNumber } from "../../codec/json_numbers.ts";
 import { type BodyReader, checkValueCount } from "../../http/body_reader.ts";
 import type { Guard, RouteAccess } from "./guard.ts";
@@ -152,7 +153,7 @@ export function post<const Path extends string>(
 
 function checkJson(body: string): void {
   checkValueCount(body);
-  const change = findChangedNumber(body);
+  const change = findChangedNumber(body) ?? findRepeatedField(body);
   if (change === undefined) return;
   throw new HttpError(400, "badRequest", `Cannot read the request: ${change}`);
 }
@@ -195,6 +196,12 @@ export function refuseInvalid(
     const message = `Cannot read the ${what}: unknown ${part} "${
       issue.keys[0]
     }"`;
+    throw new HttpError(400, "badRequest", message);
+  }
+  for (const [name, values] of Object.entries(context.req.queries())) {
+    if (target !== "query" || values.length === 1) continue;
+    const message =
+      `Cannot read the query: the parameter "${name}" is repeated`;
     throw new HttpError(400, "badRequest", message);
   }
   const [issue] = issues;

@@ -63,6 +63,37 @@ it("An admin app with a token also serves its static pages to strangers", () =>
     );
   }));
 
+it("An admin app refuses unknown and repeated parameters and fields", () =>
+  withHosts(1, async (hosts) => {
+    const app = adminApp((await hosts.start(1)).catalog, { token: TOKEN });
+    const { paths } = (await call(app, "GET /openapi.json")).json;
+    const assertNames = async (name: string, line: string, body?: string) => {
+      const { json, status, text } = await call(app, line, body);
+      assertEquals(status, 400, `${line} ${body}: ${text}`);
+      assertMentions(json.error.message, name);
+    };
+    for (const pattern of Object.keys(paths)) {
+      // A link to a static page may carry anything.
+      if (pattern === "/" || pattern === "/openapi.json") continue;
+      for (const method of Object.keys(paths[pattern])) {
+        if (method === "parameters") continue;
+        const { parameters = [], requestBody } = paths[pattern][method];
+        const line = `${method.toUpperCase()} ${
+          pattern.replace(/{\w+}/g, "1")
+        }`;
+        await assertNames("Force", `${line}?Force=yes`);
+        for (const { in: place, name, schema } of parameters) {
+          if (place !== "query") continue;
+          const pair = `${name}=${schema.enum?.[0] ?? "1000"}`;
+          await assertNames(`"${name}" is repeated`, `${line}?${pair}&${pair}`);
+        }
+        if (!requestBody?.content["application/json"]) continue;
+        await assertNames("repeated", line, '{"force":true,"force":false}');
+        await assertNames("Force", line, '{"Force":true,"action":"accept"}');
+      }
+    }
+  }));
+
 it("A failed health check tells a stranger only its code", async () => {
   const cluster = new InMemoryCluster();
   try {

@@ -359,6 +359,7 @@ describe("The example's errors", () => {
         ["POST /txn", asJson({ then: [{ put: "a", value: "not base64" }] })],
         ["POST /txn", asJson({ then: Array(129).fill({ get: "a" }) })],
         ["POST /leases", asJson({ ttlMs: "1s" })],
+        ["POST /leases/1/keepalive", asJson({ ttlMs: 1000 })],
         ["POST /clusters", asJson({ clusterId: 0 })],
         ["PUT /cluster/1?key=%ff&value=a"],
       ];
@@ -367,12 +368,49 @@ describe("The example's errors", () => {
         assertEquals(outcome, "notAppended", line);
       }
       const notUtf8 = Buffer.from('{"then":[{"get":"\xff"}]}', "latin1");
-      for (const body of ["{", notUtf8]) {
+      for (const body of ["{", notUtf8, '{"then":[],"then":[]}']) {
         await assertError(call("POST /txn", { body }), 400, "invalidCommand");
       }
       const body = "[".repeat(1_000_000);
       await assertError(call("POST /txn", { body }), 413, "tooLarge");
       assertEquals(member(1).machine.revision, 0);
+    }),
+  );
+
+  it(
+    "refuse an unknown, misspelled or repeated parameter on every route",
+    onMembers(async ({ call, member }) => {
+      await json(call("POST /leases", asJson({ ttlMs: 60_000 })), 201);
+      await text(call("POST /clusters", asJson({ clusterId: 1 })));
+      const read = "forward=yes&consistency=lease";
+      const requests: [string, string, Call?][] = [
+        ["PUT /kv/a", "forward=yes&lease=1"],
+        ["GET /kv/a", read],
+        ["GET /kv", `${read}&prefix=a&after=a&limit=1`],
+        ["HEAD /watch", "key=a&prefix=a&from=0"],
+        ["DELETE /kv/a", "forward=yes"],
+        ["POST /txn", "forward=yes"],
+        ["POST /leases", "forward=yes", asJson({ ttlMs: 60_000 })],
+        ["POST /leases/1/keepalive", "forward=yes"],
+        ["DELETE /leases/1", "forward=yes"],
+        ["POST /clusters", "", asJson({ clusterId: 2 })],
+        ["PUT /cluster/1", "forward=yes&key=a&value=b"],
+        ["GET /cluster/1", `${read}&key=a`],
+      ];
+      const extras = new Set([
+        ...requests.flatMap(([, query]) => query.match(/[^&]+/g) ?? []),
+        ...["Lease=1", "lease%20=1", "lease[]=1", "constructor=1", "lease"],
+        ...fc.sample(fc.stringMatching(/^\w{1,8}=1$/), { numRuns: 5, seed: 1 }),
+      ]);
+      for (const [line, query, init] of requests) {
+        const { revision } = member(1).machine;
+        for (const extra of extras) {
+          const wrong = `${line}?${query}&${extra}`;
+          assertEquals((await call(wrong, init)).status, 400, wrong);
+        }
+        assertEquals(member(1).machine.revision, revision);
+        assert((await call(`${line}?${query}`, init)).ok, line);
+      }
     }),
   );
 

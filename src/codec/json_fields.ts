@@ -1,0 +1,34 @@
+/**
+ * Finds a field in a JSON text that `JSON.parse` would silently drop.
+ *
+ * @module
+ */
+
+const MAX_SHOWN_LENGTH = 40;
+
+/** Describes the first field that an object has twice. Takes linear time. */
+export function findRepeatedField(json: string): string | undefined {
+  const objects: Set<string>[] = [];
+  let isInString = false;
+  let [start, end] = [0, 0];
+  for (let at = 0; at < json.length; at++) {
+    const char = json[at];
+    if (char === "\\") at++;
+    else if (char === '"') {
+      if (isInString) end = at;
+      else start = at + 1;
+      isInString = !isInString;
+    } else if (isInString) continue;
+    else if (char === "{") objects.push(new Set());
+    else if (char === "}") objects.pop();
+    else if (char === ":") {
+      const [fields, name] = [objects.at(-1), json.slice(start, end)];
+      if (fields === undefined) return undefined;
+      if (fields.has(name)) {
+        return `the field "${name.slice(0, MAX_SHOWN_LENGTH)}" is repeated`;
+      }
+      fields.add(name);
+    }
+  }
+  return undefined;
+}

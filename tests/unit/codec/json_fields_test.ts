@@ -1,0 +1,24 @@
+/** Tests the search for a field that `JSON.parse` would drop. */
+import { it } from "node:test";
+import { assertEquals } from "@std/assert";
+import fc from "fast-check";
+import { findRepeatedField } from "../../../src/codec/json_fields.ts";
+
+const text = fc.string({ unit: fc.constantFrom(...'a"\\{}:,'), maxLength: 2 });
+const json = fc.jsonValue({ stringUnit: text, maxDepth: 3 })
+  .map((value) => JSON.stringify(value));
+
+it("A field counts as repeated only within one object", () =>
+  fc.assert(
+    fc.property(text, json, (name, value) => {
+      const key = JSON.stringify(name);
+      const field = `${key} : ${value}`;
+      const once = `[{${key}:{${field}}},{${field}}]`;
+      assertEquals(findRepeatedField(once), undefined);
+      assertEquals(
+        findRepeatedField(`[{${key}:${once},${field}}]`),
+        `the field ${key} is repeated`,
+      );
+    }),
+    { seed: 1 },
+  ));
