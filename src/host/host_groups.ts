@@ -131,7 +131,7 @@ export class HostGroups {
       this.#stored.delete(group);
       // The process ended before it had deleted the data of this member.
       await storage.destroyGroup(group).catch((error) => {
-        if (this.#engine.storageFailure !== null) throw error;
+        if (this.#engine.failure !== null) throw error;
         // Some files of the group are left. The host can work without them.
         this.#stopped.add(group);
       });
@@ -153,8 +153,8 @@ export class HostGroups {
     starting?: Closable,
   ): Promise<() => void> {
     for (;;) {
-      const { storageFailure } = this.#engine;
-      if (storageFailure !== null) throw storageFailure;
+      const { failure } = this.#engine;
+      if (failure !== null) throw failure;
       if (this.#isStopping) {
         throw new RaftError(
           "stopped",
@@ -275,7 +275,7 @@ export class HostGroups {
     pipeline.add({ written: () => {} }, 0, write, { sync: true });
     runDetached(() => pipeline.flush());
     await pipeline.barrier();
-    const { storageFailure } = this.#engine;
-    if (storageFailure !== null) throw storageFailure;
+    const { failure } = this.#engine;
+    if (failure !== null) throw failure;
   }
 }

@@ -13,11 +13,12 @@ import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import type { HostEvent, HostStatus } from "../contracts/status.ts";
 import { type OpenedStorage, requirePurge } from "../contracts/storage.ts";
 import type { GroupId } from "../core/types.ts";
-import { detachClock, runDetached } from "../util/async_context.ts";
+import { runDetached } from "../util/async_context.ts";
 import { type Clock, systemClock } from "../util/clock.ts";
 import { bindToCopy } from "../util/copies.ts";
 import { LOG, Log, type LogSink, toLogSink } from "../util/log.ts";
 import { EVENT_OPTIONS, WAIT_OPTIONS } from "./calls/call_options.ts";
+import { hostClock } from "./engine/host_clock.ts";
 import { HostEngine } from "./engine/host_engine.ts";
 import type { Responder } from "./engine/host_requests.ts";
 import type { GroupDirectory } from "./group_directory.ts";
@@ -113,9 +114,12 @@ export class LocalHost implements GroupHost {
     use: HostUse,
     seams: HostSeams | undefined,
   ) {
-    const clock = detachClock(options.clock ?? systemClock());
+    const clock = hostClock(
+      options.clock ?? systemClock(),
+      (error) => engine.clockFailed(error),
+    );
     const list = () => this.#groups.members().map((one) => one.transfers);
-    const engine = new HostEngine({
+    const engine: HostEngine = new HostEngine({
       log: createLog(options, use, address),
       clock,
       storage: options.storage,

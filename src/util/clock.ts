@@ -5,6 +5,7 @@
  * @module
  */
 import { entropicRandom } from "./random.ts";
+import { isWorkerd } from "./runtime.ts";
 import {
   afterMicrotasks,
   scheduler,
@@ -23,6 +24,8 @@ import {
  *    one turn of the host can process everything that has arrived.
  * 4. A timer fires at most once and never early. It may fire late. The clock may
  *    round a delay down to whole milliseconds, as Cloudflare Workers do.
+ *
+ * If `setTimer` or `schedule` throws, the host's members stop.
  */
 export interface Clock {
   /** Returns the monotonic time in milliseconds, possibly with a fraction. */
@@ -146,11 +149,13 @@ export class SystemClock implements Clock {
 
   schedule(callback: () => void): void {
     this.#schedule ??= scheduler(this.#globals);
-    this.#scheduled.push(callback);
     const now = this.now();
     if (!this.#isRunning) this.#burstSince = now;
-    if (now - this.#burstSince < MAX_BURST_MS) this.#schedule(this.#runNext);
-    else this.#schedule(this.#rest);
+    // On workerd, each callback already has a timer.
+    const mayRun = now - this.#burstSince < MAX_BURST_MS || isWorkerd();
+    this.#schedule(mayRun ? this.#runNext : this.#rest);
+    // A callback that the runtime has refused must not take a later one's place.
+    this.#scheduled.push(callback);
   }
 
   readonly random = (): number => (this.#random ??= entropicRandom())();

@@ -93,7 +93,7 @@ export class HostEngine implements TransportHandler {
   readonly inspections: Inspections;
   readonly #leaseGuard: LeaseGuard;
   #metrics: HostMetrics | undefined;
-  #storageFailure: RaftError | null = null;
+  #failure: RaftError | null = null;
   #isDraining = false;
 
   constructor(options: HostEngineOptions) {
@@ -144,9 +144,9 @@ export class HostEngine implements TransportHandler {
     return this.#metrics;
   }
 
-  /** The error with which the storage failed, or `null`. */
-  get storageFailure(): RaftError | null {
-    return this.#storageFailure;
+  /** The error with which the storage or the clock failed, or `null`. */
+  get failure(): RaftError | null {
+    return this.#failure;
   }
 
   get isDraining(): boolean {
@@ -213,7 +213,18 @@ export class HostEngine implements TransportHandler {
       : new RaftError("storageFailed", "Cannot write to the storage", {
         cause,
       });
-    this.#storageFailure = failure;
+    this.#fail(failure);
+  }
+
+  /** Stops all members and connections, because no turn may ever run again. */
+  clockFailed(failure: RaftError): void {
+    this.turns.close();
+    this.#fail(failure);
+    this.budget.close();
+  }
+
+  #fail(failure: RaftError): void {
+    this.#failure = failure;
     for (const member of [...this.turns.members.values()]) member.fail(failure);
     // Disconnect, or peers in quiesced groups would not notice the failure.
     void this.transport.close().catch(() => {});

@@ -43,7 +43,7 @@ const RELEASE: readonly Patch[] = [
     `release: ${NEXT},`,
   ),
   before(
-    "#storageFailure: RaftError | null = null;",
+    "#failure: RaftError | null = null;",
     `releases = new Map();
     isUpgraded(address) {
       return address === this.address ||

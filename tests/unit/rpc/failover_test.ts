@@ -459,3 +459,22 @@ describe("A failure in the caller's environment", () => {
     }
   });
 });
+
+it("fails a call whose timer the platform refuses", async () => {
+  const clock = new ManualClock();
+  clock.setTimer = () => {
+    throw new Error("too many timers");
+  };
+  const send = () => new Promise<never>(() => {});
+  const { code, outcome } = await assertRejects(
+    () =>
+      new Failover(["a"], clock).run({
+        kind: "write",
+        deadline: 1_000,
+        signal: undefined,
+        send,
+      }),
+    RaftError,
+  );
+  assertEquals([code, outcome], ["overloaded", "unknown"]);
+});

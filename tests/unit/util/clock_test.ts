@@ -1,5 +1,5 @@
 import { describe, it } from "node:test";
-import { assertEquals } from "@std/assert";
+import { assertEquals, assertThrows } from "@std/assert";
 import { SystemClock, systemClock } from "../../../src/util/clock.ts";
 
 describe("systemClock()", () => {
@@ -42,6 +42,27 @@ describe("systemClock()", () => {
     await new Promise<void>((resolve) => clock.setTimer(resolve, 5));
     clock.clearTimer(timer);
     assertEquals(fired, 0);
+  });
+
+  it("forgets a callback that the runtime has refused", async () => {
+    let isFull = true;
+    const take = (callback: () => void) => {
+      if (isFull) throw new Error("too many timers");
+      return setTimeout(callback);
+    };
+    const clock = new SystemClock({
+      Date,
+      performance,
+      clearTimeout: (timer) => clearTimeout(timer),
+      setTimeout: take,
+      setImmediate: take,
+    });
+    const first = await new Promise((resolve) => {
+      assertThrows(() => clock.schedule(() => resolve("refused")));
+      isFull = false;
+      clock.schedule(() => resolve("accepted"));
+    });
+    assertEquals(first, "accepted");
   });
 
   it("interrupts a busy loop of awaits with timers, which only Deno needs", async () => {

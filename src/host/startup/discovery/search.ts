@@ -81,7 +81,7 @@ export class Search {
     try {
       for (let pauseMs = FIRST_PAUSE_MS;; pauseMs *= 2) {
         const place = await unlessAborted(this.#round(), signal);
-        if (engine.storageFailure !== null) throw engine.storageFailure;
+        if (engine.failure !== null) throw engine.failure;
         if (typeof place !== "string") return place;
         engine.events.reportWaiting({ group, reason: place });
         pauseMs = Math.min(pauseMs, LONGEST_PAUSE_MS);
