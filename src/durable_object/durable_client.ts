@@ -56,7 +56,8 @@ export interface DurableWriteOptions extends WaitOptions {
  * most once, however often it is sent.
  *
  * The calls reject with the same errors as those of a `RaftGroup`, including
- * `code` and `outcome`, or with `unreachable` if no object responds. It has no
+ * `code` and `outcome`, or with `unreachable` if no object responds. An object
+ * that the platform reports as overloaded is not asked again. The client has no
  * live queries, which an object serves itself (see `docs/deployment/edge.md`).
  */
 export interface DurableClient<C, R, Q, A> {
@@ -240,8 +241,15 @@ class DurableCalls {
   #call<T>(kind: CallKind, operation: RpcOperation, wait: Wait): Promise<T> {
     const send = async ({ address, timeoutMs }: Attempt) => {
       const call = encodeCbor({ ...operation, timeoutMs });
-      // The type of the value follows from the operation.
-      return decodeAnswer<T>(await this.#context.send(address, call));
+      try {
+        // The type of the value follows from the operation.
+        return decodeAnswer<T>(await this.#context.send(address, call));
+      } catch (error) {
+        if (!isRaftError(error, "overloaded")) throw error;
+        // This call must not ask the object again. The error has no outcome,
+        // because the platform may also reset an object that has run the call.
+        return { error, retryAfterMs: Infinity };
+      }
     };
     return this.#failover.run({ ...wait, kind, send });
   }

@@ -21,6 +21,7 @@ import { startCustomMember } from "../member/start_member.ts";
 import { asRetryable, type Call, isWrite } from "../rpc/calls.ts";
 import { type Clock, systemClock } from "../util/clock.ts";
 import { Log, toLogSink } from "../util/log.ts";
+import { SharedTimer } from "../util/shared_timer.ts";
 import { noop } from "../util/tasks.ts";
 import { sleep, within } from "../util/timers.ts";
 import { Alarm } from "./alarm.ts";
@@ -30,7 +31,6 @@ import {
   DurableObject,
   type ObjectMethods,
   type ObjectState,
-  requestUpgrade,
   TICKET_HEADER,
   upgrade,
 } from "./platform.ts";
@@ -64,6 +64,8 @@ export class MemberObject<Group> extends DurableObject
   readonly #state: ObjectState;
   readonly #settings: DurableSettings;
   readonly #clock: Clock = systemClock();
+  /** For the calls that wait for the member to start, however many they are. */
+  readonly #startTimers = new SharedTimer(this.#clock);
   readonly #alarm: Promise<Alarm>;
   readonly #log: Log;
   readonly #tickets = new Set<string>();
@@ -136,7 +138,7 @@ export class MemberObject<Group> extends DurableObject
         "noLeader",
         "Cannot serve the call: the member has not yet bootstrapped or joined its group. Its log says what it waits for",
       );
-    return within(member, timeoutMs, { clock: this.#clock }, notStarted);
+    return within(member, timeoutMs, { clock: this.#startTimers }, notStarted);
   }
 
   #ensureRunning(): Run {
@@ -149,7 +151,7 @@ export class MemberObject<Group> extends DurableObject
         const object = this.#settings.objectAt(withoutToken(url));
         return object === undefined
           ? new WebSocket(url)
-          : await acceptSocket(await requestUpgrade(object.stub()));
+          : await acceptSocket(await object.upgrade());
       },
     });
     const run = {
@@ -201,7 +203,7 @@ export class MemberObject<Group> extends DurableObject
     }
     if (stored !== undefined || registry === undefined) return await start();
     return await startRegistered(
-      registry.stub(),
+      registry,
       this.#state,
       address,
       (registered) => {
@@ -250,7 +252,7 @@ export class MemberObject<Group> extends DurableObject
     const known = addresses.map((one) => one.address).concat(removedAddresses);
     await Promise.all(
       objects.filter((object) => !known.includes(object)).map((object) =>
-        objectAt(object)?.stub().balsaWake()
+        objectAt(object)?.balsaWake()
       ),
     );
   }

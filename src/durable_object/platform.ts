@@ -54,7 +54,7 @@ export interface ObjectMethods {
 }
 
 /** Reaches an object. After an error, it may stay broken. */
-export interface Stub extends ObjectMethods {
+interface Stub extends ObjectMethods {
   fetch(request: Request | string, init?: RequestInit): Promise<Response>;
 }
 
@@ -81,14 +81,7 @@ export function isUpgrade(request: Request): boolean {
   return request.headers.get("upgrade")?.toLowerCase() === "websocket";
 }
 
-/** Requests a WebSocket. The response can also be passed on to another host. */
-export async function requestUpgrade(stub: Stub): Promise<Response> {
-  return await stub.fetch("https://durable-object.invalid/", {
-    headers: { upgrade: "websocket", [TICKET_HEADER]: await stub.balsaWake() },
-  });
-}
-
-/** Returns the open socket of a response from {@linkcode requestUpgrade}. */
+/** Returns the open socket of the response to an upgrade request. */
 export async function acceptSocket(response: Response): Promise<WebSocketLike> {
   const socket: PairedSocket | null = Reflect.get(response, "webSocket");
   if (socket === null) throw new Error(await response.text());

@@ -7,7 +7,7 @@
  * @module
  */
 import { TABLE } from "../../storage/kv/sql_table.ts";
-import type { ObjectState, Stub } from "./platform.ts";
+import type { ObjectMethods, ObjectState } from "./platform.ts";
 
 const ADDRESSES_KEY = "balsa:addresses";
 const REGISTERED_KEY = "balsa:registered";
@@ -52,7 +52,7 @@ export async function isRemoved({ storage }: ObjectState): Promise<boolean> {
  * @param start Gets the addresses of all earlier members.
  */
 export async function startRegistered<Member extends { stop(): Promise<void> }>(
-  registry: Stub,
+  registry: ObjectMethods,
   { storage }: ObjectState,
   address: string,
   start: (registered: readonly string[]) => Promise<Member>,

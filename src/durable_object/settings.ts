@@ -27,7 +27,8 @@ import type {
   DurableOptions,
   DurableWitnessOptions,
 } from "./options.ts";
-import type { Namespace, ObjectState, Stub } from "./platform.ts";
+import type { Namespace } from "./platform.ts";
+import { objectFinder, type ObjectRef } from "./stubs.ts";
 
 type AnyDurableOptions = DurableGroupOptions<
   unknown,
@@ -57,14 +58,13 @@ export interface DurableSettings {
   objectAt(address: string): ObjectRef | undefined;
 }
 
-interface ObjectRef {
-  readonly id: ObjectState["id"];
-  stub(): Stub;
-}
-
 /** Address prefix for objects that have no public URL. */
 const PRIVATE_URL = "ws://durable-object.invalid";
 const SOCKET_URL = /^wss?:\/\//;
+/**
+ * A closed list, because it catches typos, and tells the address of an object
+ * from that of a server that is no longer in `members`.
+ */
 const HINTS = [
   "wnam",
   "enam",
@@ -72,6 +72,8 @@ const HINTS = [
   "weur",
   "eeur",
   "apac",
+  "apac-ne",
+  "apac-se",
   "oc",
   "afr",
   "me",
@@ -174,7 +176,7 @@ export function groupSettings(
       `${action}: url is missing. Set it to the URL at which ${server} reaches this Worker`,
     );
   }
-  const namespace = findNamespace(env, binding, action);
+  const findObject = objectFinder(findNamespace(env, binding, action));
   const prefix = `${url ?? PRIVATE_URL}/`;
   const addressOf = (entry: string) =>
     SOCKET_URL.test(entry) ? entry : prefix + entry;
@@ -189,7 +191,7 @@ export function groupSettings(
       members: members.map(addressOf),
     },
     ...url === undefined ? PRIVATE_ACCESS : publicAccess(options, action),
-    registry: toObjectRef(namespace, "registry", undefined),
+    registry: findObject("registry", undefined),
     machine,
     startWork: toWorkStarter(machine(), work, action),
     whileLeading,
@@ -199,9 +201,7 @@ export function groupSettings(
       // different `url`.
       const name = address.slice(address.lastIndexOf("/") + 1);
       const hint = OBJECT_NAME.exec(name)?.[1];
-      return hint === undefined
-        ? undefined
-        : toObjectRef(namespace, name, hint);
+      return hint === undefined ? undefined : findObject(name, hint);
     },
   };
 }
@@ -231,8 +231,7 @@ export function witnessSettings(
     );
   }
   // A restored cluster has a new deployment name, and needs an empty witness.
-  const object = toObjectRef(
-    findNamespace(env, binding, action),
+  const object = objectFinder(findNamespace(env, binding, action))(
     `${deployment} ${own.address}`,
     locationHint,
   );
@@ -366,13 +365,4 @@ function findNamespace(
   throw new TypeError(
     `${action}: env.${binding} is not a Durable Object binding. Add it to durable_objects.bindings of the Worker, or set the option binding`,
   );
-}
-
-function toObjectRef(
-  namespace: Namespace,
-  name: string,
-  locationHint: string | undefined,
-): ObjectRef {
-  const id = namespace.idFromName(name);
-  return { id, stub: () => namespace.get(id, { locationHint }) };
 }

@@ -6,6 +6,7 @@
  */
 import { authorizedAddress } from "../../transports/websocket/token.ts";
 import { MAX_VALUE_BYTES } from "../codec/value_size.ts";
+import { isRaftError } from "../contracts/errors.ts";
 import { internalsOf } from "../contracts/machine_internals.ts";
 import type { AnyGroup, GroupFor } from "../host/raft_group.ts";
 import { systemClock } from "../util/clock.ts";
@@ -13,7 +14,7 @@ import { describeFound } from "../util/describe_value.ts";
 import { createDurableClient, type DurableClient } from "./durable_client.ts";
 import { MemberObject } from "./member_object.ts";
 import type { DurableGroupOptions, DurableWitnessOptions } from "./options.ts";
-import { isUpgrade, type ObjectState, requestUpgrade } from "./platform.ts";
+import { isUpgrade, type ObjectState } from "./platform.ts";
 import {
   type DurableSettings,
   groupSettings,
@@ -53,7 +54,8 @@ export interface DurableMembers<Env, Group = AnyGroup> {
    * Routes a server's WebSocket to the object whose address matches the request
    * path. Responds with 404 for other paths, 426 without an upgrade, and 403 if
    * the token in the URL was not made with the secret for that object. None of
-   * these creates or wakes an object.
+   * these creates or wakes an object. Responds with 503 if the object is
+   * overloaded.
    */
   readonly fetch: (request: Request, env: Env) => Promise<Response>;
 }
@@ -167,7 +169,10 @@ function defineMembers<Env, Group>(
       if (!address || `${objectAt(address)?.id}` !== `${object.id}`) {
         return new Response("Wrong secret or address\n", { status: 403 });
       }
-      return await requestUpgrade(object.stub());
+      return await object.upgrade().catch((error) => {
+        if (!isRaftError(error)) throw error;
+        return new Response(`${error.message}\n`, { status: error.httpStatus });
+      });
     },
   };
 }
@@ -184,7 +189,7 @@ function createClient<C, R, Q, A>(
     send: (address, call) => {
       const object = objectAt(address);
       if (object === undefined) throw new Error("No object has this address");
-      return object.stub().balsaCall(call);
+      return object.balsaCall(call);
     },
   });
 }

@@ -4,7 +4,9 @@ import { durableGroup } from "../../../src/durable_object/mod.ts";
 import { newStore } from "./operations_machine.ts";
 
 interface Env {
-  readonly MEMBER: { getByName(name: string): Member };
+  readonly MEMBER: {
+    getByName(name: string, options: { locationHint: string }): Member;
+  };
   readonly BACKUPS: {
     put(name: string, value: Blob): Promise<unknown>;
     get(name: string): Promise<{ readonly body: ReadableStream }>;
@@ -52,7 +54,7 @@ async function respond(call: Promise<unknown>): Promise<Response> {
 export default {
   async fetch(request: Request, env: Env): Promise<Response> {
     const [, route, name = ""] = new URL(request.url).pathname.split("/");
-    const object = env.MEMBER.getByName("weur");
+    const object = env.MEMBER.getByName("weur", { locationHint: "weur" });
     const { commands, removeMember } = group.connect(env);
     switch (route) {
       case "store": {

@@ -1,17 +1,23 @@
 /** Checks the code that runs in a Worker, with stubs for its objects. */
 import { describe, it } from "node:test";
+import { setImmediate } from "node:timers/promises";
 import { assertEquals, assertRejects, assertThrows } from "@std/assert";
+import fc from "fast-check";
 import * as z from "zod";
 import { defineMachine, RaftError } from "../../../mod.ts";
-import { encodeCbor } from "../../../src/codec/cbor.ts";
+import { decodeOwnCbor, encodeCbor } from "../../../src/codec/cbor.ts";
+import { createDurableClient } from "../../../src/durable_object/durable_client.ts";
 import { encodeFailure } from "../../../src/durable_object/encoding.ts";
 import {
   durableGroup,
   durableWitness,
 } from "../../../src/durable_object/mod.ts";
+import { groupSettings } from "../../../src/durable_object/settings.ts";
 import { withToken } from "../../../transports/websocket/token.ts";
 import { bomb } from "../../support/bomb.ts";
+import { ManualClock } from "../../support/host/manual_clock.ts";
 import { assertMentions } from "../../support/messages.ts";
+import { present } from "../../support/present.ts";
 
 const machine = defineMachine({
   state: { total: 0 },
@@ -156,6 +162,17 @@ describe("durableGroup", () => {
     assertEquals([code, outcome], ["tooLarge", "unknown"]);
   });
 
+  it("passes on each location hint", async () => {
+    const url = "wss://w.example/raft";
+    for (const locationHint of ["apac", "apac-ne", "apac-se"]) {
+      for (const name of [locationHint, `${locationHint}-2`]) {
+        const group = durableGroup({ machine, members: [name], secret, url });
+        const response = await group.fetch(upgrade(`${url}/${name}`), env);
+        assertEquals(await response.json(), { name, locationHint });
+      }
+    }
+  });
+
   it("forwards a peer's socket only if the peer has the secret", async () => {
     const { fetch } = durableGroup({
       ...GROUP,
@@ -190,6 +207,111 @@ describe("durableGroup", () => {
         .status,
       404,
     );
+  });
+});
+
+describe("An overloaded object", () => {
+  const overload = () =>
+    Promise.reject(
+      Object.assign(new Error("Too many requests queued"), {
+        overloaded: true,
+      }),
+    );
+  const withStubs = (get: (name: string) => object) => ({
+    MEMBER: { ...env.MEMBER, get },
+  });
+
+  it("gets a call once, which any other object may still serve", async () => {
+    const group = fc.array(fc.boolean(), { minLength: 1, maxLength: 5 });
+    const step = fc.constantFrom("read", "commitIndex", "propose");
+    await fc.assert(
+      fc.asyncProperty(group, step, async (isBusy, step) => {
+        const members = isBusy.map((_, at) => `weur-${at}`);
+        const refused: string[] = [];
+        const { propose, read } = durableGroup({ machine, members }).connect(
+          withStubs((name) => ({
+            balsaCall(call: Uint8Array) {
+              const { type } = Object(decodeOwnCbor(call));
+              if (type !== step || !isBusy[members.indexOf(name)]) {
+                return encodeCbor({ value: type === "propose" ? {} : 1 });
+              }
+              refused.push(name);
+              return overload();
+            },
+          })),
+        );
+        const call = (step === "read" ? read : propose)({} as never);
+        if (isBusy.includes(false)) await call;
+        else {
+          const { code, outcome } = await assertRejects(() => call, RaftError);
+          const outcomes = {
+            read: undefined,
+            commitIndex: "notAppended",
+            propose: "unknown",
+          };
+          assertEquals([code, outcome], ["overloaded", outcomes[step]]);
+        }
+        assertEquals(refused, [...new Set(refused)]);
+      }),
+      { seed: 1 },
+    );
+  });
+
+  it("is not asked again while a call retries another object", async () => {
+    const counts = { weur: 0, enam: 0 };
+    const clock = new ManualClock();
+    const own = withStubs((name) => ({
+      balsaCall: () =>
+        name === "weur"
+          ? (counts.weur++, overload())
+          : (counts.enam++,
+            Promise.reject(new Error("Network connection lost"))),
+    }));
+    const { objectAt, objects } = groupSettings(
+      { ...GROUP, members: ["weur", "enam"] } as object,
+      own,
+    );
+    const failure = assertRejects(() =>
+      createDurableClient({
+        addresses: objects,
+        clock,
+        maxInputBytes: 1_000,
+        names: undefined,
+        send: (address, call) => present(objectAt(address)).balsaCall(call),
+        timeoutMs: 10_000,
+      }).status(), RaftError);
+    do await setImmediate(); while (clock.fireNext(Infinity));
+    assertEquals((await failure).code, "overloaded");
+    assertEquals([counts.weur, counts.enam > 3], [1, true]);
+  });
+
+  it("is not redialed at once, unlike one that has failed otherwise", async () => {
+    const { fetch } = durableWitness({
+      secret,
+      members: [...SERVERS, WITNESS],
+    });
+    for (const method of ["balsaWake", "fetch"]) {
+      let count = 0;
+      const own = withStubs((name) => ({
+        ...env.MEMBER.get(name, {}),
+        [method]: () =>
+          count++ === 0 ? Promise.reject(new Error("lost")) : overload(),
+      }));
+      const dial = () => fetch(upgrade(WITNESS.address), own);
+      await assertRejects(dial, Error, "lost");
+      assertEquals([(await dial()).status, (await dial()).status], [503, 503]);
+      assertEquals(count, 2);
+    }
+  });
+
+  it("fails the start of a member with overloaded, if it is the registry", async () => {
+    const own = withStubs(() => ({ balsaRegister: overload }));
+    const registry = present(groupSettings(GROUP as object, own).registry);
+    const { code } = await assertRejects(
+      () => registry.balsaRegister(),
+      RaftError,
+    );
+    assertEquals(code, "overloaded");
   });
 });
 

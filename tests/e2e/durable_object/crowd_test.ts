@@ -1,0 +1,57 @@
+/** workerd allows an object 10,000 timers, and throws at the next one. */
+import { it } from "node:test";
+import { assert, assertEquals } from "@std/assert";
+import { connect } from "../../../src/rpc/client.ts";
+import { bundleWorker } from "../../support/e2e/bundle_worker.ts";
+import { assertMentions } from "../../support/messages.ts";
+import type { NewCounter } from "./crowd_worker.ts";
+import { Workerd } from "./workerd.ts";
+
+const script = await bundleWorker(
+  new URL("./crowd_worker.ts", import.meta.url),
+);
+
+it("serves 3,000 queries beside 4,000 live queries", async () => {
+  await using edge = new Workerd(script);
+  assertEquals(await edge.json("/crowd"), [0, 1]);
+});
+
+it("sets no platform timer per stream or call of remote clients", async () => {
+  await using edge = new Workerd(script);
+  const url = await edge.url();
+  assertEquals(await edge.json("/increment"), 1);
+  const clients = Array.from(
+    { length: 50 },
+    (_, at) => connect<NewCounter>(url, { headers: { caller: `${at}` } }),
+  );
+  const readers = clients.map(({ live }) =>
+    live.total()[Symbol.asyncIterator]()
+  );
+  const expectAll = (total: number) =>
+    Promise.all([
+      ...readers.map(async (one) =>
+        assertEquals((await one.next()).value, total)
+      ),
+      ...clients.map(async (one) =>
+        assertEquals(await one.queries.total(), total)
+      ),
+    ]);
+  try {
+    await expectAll(1);
+    assertEquals(await clients[0]?.commands.increment(), 2);
+    await expectAll(2);
+  } finally {
+    await Promise.all(readers.map((one) => one.return?.()));
+  }
+  const peak = await edge.json<number>("/peak");
+  assert(peak < 10, `${peak} timers`);
+});
+
+it("stops a member that gets no timer, and starts it again", async () => {
+  await using edge = new Workerd(script);
+  assertEquals(await edge.json("/increment"), 1);
+  const [code, message = ""] = await edge.json<string[]>("/starve");
+  assertEquals(code, "invariantBroken");
+  assertMentions(message, "clock", "timeouts");
+  assertEquals(await edge.json("/increment"), 2);
+});
