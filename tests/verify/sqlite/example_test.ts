@@ -72,9 +72,13 @@ describe("examples/sqlite", () => {
     await start();
     const raft = { id: 1, name: "raft", stock: 4 };
     const oar = { id: 2, name: "oar", stock: 9 };
-    assertEquals(await ask(0, "/products", raft), { status: 201, body: raft });
-    assertEquals((await ask(1, "/products", raft)).status, 409);
-    assertEquals(await ask(2, "/products", oar), { status: 201, body: oar });
+    const add = (at: number, { name, stock }: typeof raft, query = "") =>
+      ask(at, `/products${query}`, { name, stock });
+    assertEquals((await ask(0, "/products", raft)).status, 400);
+    assertEquals((await add(0, raft, "?stock=5")).status, 400);
+    assertEquals(await add(0, raft), { status: 201, body: raft });
+    assertEquals((await add(1, raft)).status, 409);
+    assertEquals(await add(2, oar), { status: 201, body: oar });
     assertEquals((await ask(0, "/orders", {})).status, 400);
     assertEquals((await ask(1, "/admin/status")).status, 200);
 

@@ -87,9 +87,11 @@ for (const { flags, name, runtime } of LISTENERS) {
       ]
         .map((key): [string, string] => [key, "Host: localhost\r\n"]);
       const property = fc.asyncProperty(key, host, async (key, host) => {
-        const { pathname } = new URL(`http://localhost/kv/${key}`);
+        const { pathname, search } = new URL(`http://localhost/kv/${key}`);
         const expected = /^\/kv\/(.+)/.exec(decodeURIComponent(pathname))?.[1];
-        assertEquals(await putRaw(`/kv/${key}`, host), expected);
+        // After a "?", the rest is an unknown parameter, which is refused.
+        const stored = await putRaw(`/kv/${key}`, host);
+        assertEquals(stored, search === "" ? expected : undefined);
       });
       await fc.assert(property, { examples, numRuns: 60, seed: 1 });
     });
