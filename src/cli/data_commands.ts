@@ -14,6 +14,7 @@ import {
 } from "../admin/routes/tables/schemas.ts";
 import { findChangedNumber } from "../codec/json_numbers.ts";
 import { messageOf } from "../contracts/errors.ts";
+import { clip } from "../util/clip.ts";
 import { formatBytes } from "../util/format_bytes.ts";
 import { escapeControls } from "../util/log.ts";
 import { quoteWords } from "../util/quote_words.ts";
@@ -248,7 +249,7 @@ export function formatCell(column: string, cell: unknown): string {
     !/^(key|value|input)$/.test(column);
   const text = isText ? cell : JSON.stringify(cell);
   return text.length > MAX_CELL_LENGTH
-    ? `${text.slice(0, MAX_CELL_LENGTH)}…`
+    ? `${clip(text, MAX_CELL_LENGTH)}…`
     : text;
 }
 

@@ -6,6 +6,7 @@
 import { writeSync } from "node:fs";
 import type { Readable } from "node:stream";
 import { isatty } from "node:tty";
+import { clip } from "../util/clip.ts";
 import {
   createStreamWriter,
   LineWriter,
@@ -86,7 +87,7 @@ export function openProcessIo(
 
 function drawBar(text: string): void {
   try {
-    writeSync(2, `\r\x1b[K${text.slice(0, MAX_BAR_LENGTH)}`);
+    writeSync(2, `\r\x1b[K${clip(text, MAX_BAR_LENGTH)}`);
   } catch {
     // The terminal is busy. The next redraw replaces this text anyway.
   }

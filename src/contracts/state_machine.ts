@@ -5,6 +5,7 @@
  * @module
  */
 import type { LogIndex, Term } from "../core/types.ts";
+import { clip } from "../util/clip.ts";
 import { isObject } from "../util/is_object.ts";
 import { isInstance, toLocalRealm } from "../util/realm.ts";
 import {
@@ -422,7 +423,7 @@ export const TAKES_NO_INPUT =
 /** Returns the error of a call whose input is refused, wherever that happens. */
 export function invalidInput(name: string, cause: unknown): RaftError {
   const message = `Cannot call ${name}: ${describeRefusal(cause)}`;
-  return new RaftError("invalidCommand", message.slice(0, MAX_REFUSAL_LENGTH), {
+  return new RaftError("invalidCommand", clip(message, MAX_REFUSAL_LENGTH), {
     cause,
     issues: listIssues(cause),
   });
@@ -432,7 +433,7 @@ export function invalidInput(name: string, cause: unknown): RaftError {
 function listIssues(cause: unknown): InputIssue[] | undefined {
   const { issues } = isObject(cause) ? cause : {};
   if (!Array.isArray(issues)) return undefined;
-  const toText = (value: unknown) => messageOf(value).slice(0, 200);
+  const toText = (value: unknown) => clip(messageOf(value), 200);
   const listed: InputIssue[] = [];
   let lengthLeft = 8_000;
   for (const { message, path = [] } of issues as StandardIssue[]) {

@@ -8,6 +8,7 @@ import * as z from "zod/mini";
 import { cleanValue } from "../codec/kinds/confidential.ts";
 import { TOKENS } from "../codec/kinds/token.ts";
 import { actionError, messageOf, type RaftError } from "../contracts/errors.ts";
+import { clip } from "../util/clip.ts";
 import { isLocalError, unwrapFetchError } from "../util/fetch_errors.ts";
 import { parseOrNull } from "../util/parse_json.ts";
 import { proxyHint } from "../util/proxy.ts";
@@ -230,8 +231,10 @@ export class AdminClient {
     }
     const isPage = body.trimStart().startsWith("<");
     const words = isPage ? body.replace(/<[^<>]*>/g, " ").trim() : "";
-    const text = (words || body).replace(/\s+/g, " ").trim()
-      .slice(0, MAX_EXCERPT_LENGTH);
+    const text = clip(
+      (words || body).replace(/\s+/g, " ").trim(),
+      MAX_EXCERPT_LENGTH,
+    );
     const hint = proxyHint(this.#address.url);
     const advice =
       `; check ${this.#names.url} and its path, such as /admin${hint}`;

@@ -35,6 +35,7 @@ import {
 import { hasTooManyItems } from "../codec/cbor_scan.ts";
 import type { MemberId } from "../core/types.ts";
 import { messageOf, RaftError } from "../contracts/errors.ts";
+import { clip } from "../util/clip.ts";
 import { describeFound } from "../util/describe_value.ts";
 import {
   readRequestHeader,
@@ -383,7 +384,7 @@ export function assertClientId(client: string): void {
   if (isClientId(client)) return;
   throw invalidCommand(
     `the client id must be 1 to ${MAX_CLIENT_LENGTH} printable ASCII ` +
-      `characters, not ${JSON.stringify(messageOf(client).slice(0, 200))}`,
+      `characters, not ${JSON.stringify(clip(messageOf(client), 200))}`,
   );
 }
 

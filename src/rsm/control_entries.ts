@@ -17,6 +17,7 @@ import {
   type RaftError,
 } from "../contracts/errors.ts";
 import type { LogIndex, MemberId } from "../core/types.ts";
+import { clip } from "../util/clip.ts";
 import {
   limitsFromArray,
   limitsToArray,
@@ -180,7 +181,7 @@ export function refusalEntry({ code, message }: RaftError): UnexecutedEntry {
   return {
     type: "leaderRefused",
     code: REFUSAL_CODES.find((known) => known === code) ?? "machineFailed",
-    message: message.slice(0, MAX_MESSAGE_LENGTH),
+    message: clip(message, MAX_MESSAGE_LENGTH),
   };
 }
 

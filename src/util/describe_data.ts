@@ -4,6 +4,7 @@
  * @module
  */
 import { toHex } from "./bytes.ts";
+import { clip, clipStart } from "./clip.ts";
 import { describeFound } from "./describe_value.ts";
 import { isInstance } from "./realm.ts";
 
@@ -29,9 +30,9 @@ export function describeBoth(left: unknown, right: unknown): [string, string] {
 }
 
 function excerpt(text: string, from: number): string {
-  const end = from + MAX_LENGTH;
-  return `${from > 0 ? "…" : ""}${text.slice(from, end)}${
-    end < text.length ? "…" : ""
+  const rest = clipStart(text, text.length - from);
+  return `${from > 0 ? "…" : ""}${clip(rest, MAX_LENGTH)}${
+    rest.length > MAX_LENGTH ? "…" : ""
   }`;
 }
 

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { clip, clipStart } from "./clip.ts";
 import { isObject } from "./is_object.ts";
 import {
   createStreamWriter,
@@ -89,7 +90,7 @@ export function escapeControls(text: string): string {
  */
 export function abbreviate(text: string, maxLength: number): string {
   if (text.length <= maxLength) return text;
-  return `${text.slice(0, maxLength / 2 - 1)}…${text.slice(-maxLength / 2)}`;
+  return `${clip(text, maxLength / 2 - 1)}…${clipStart(text, maxLength / 2)}`;
 }
 
 /**
@@ -149,7 +150,7 @@ export class Log {
     this.#throttles.set(key, throttle);
     // Indenting prevents the text of an error from forging a log line.
     const text = [message, ...stackLines(cause)]
-      .map((line) => escapeControls(line.slice(0, MAX_LINE_LENGTH)))
+      .map((line) => escapeControls(clip(line, MAX_LINE_LENGTH)))
       .join("\n  ");
     const all = { ...this.#fields, ...fields };
     if (ALWAYS_LOGGED.includes(event)) emit(text, all);

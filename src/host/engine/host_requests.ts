@@ -8,6 +8,7 @@ import type { GroupId } from "../../core/types.ts";
 import { MAX_HOST_MESSAGE_BYTES } from "../../codec/schema.ts";
 import { messageOf, RaftError } from "../../contracts/errors.ts";
 import type { Envelope, HostMessage } from "../../contracts/transport.ts";
+import { clip } from "../../util/clip.ts";
 import type { Clock } from "../../util/clock.ts";
 import { formatExcess } from "../../util/format_bytes.ts";
 import { uniqueInteger } from "../../util/random.ts";
@@ -140,7 +141,7 @@ export class HostRequests {
     try {
       reply("response", await this.#responseTo(data, address));
     } catch (error) {
-      reply("error", messageOf(error).slice(0, MAX_ERROR_LENGTH));
+      reply("error", clip(messageOf(error), MAX_ERROR_LENGTH));
     } finally {
       this.#handledCount--;
     }

@@ -15,6 +15,7 @@ import { isRaftError } from "../../contracts/errors.ts";
 import type { ReaderBudget } from "../../contracts/machine_internals.ts";
 import type { LogIndex } from "../../core/types.ts";
 import { interruptible, unlessAborted } from "../../util/aborts.ts";
+import { clip } from "../../util/clip.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import { noop } from "../../util/tasks.ts";
 import type { FeedItem, WatchOptions } from "../options.ts";
@@ -116,7 +117,7 @@ function parsePosition(after: unknown): FeedPosition {
   if (cursor !== undefined) return { ...cursor, skipsReplay: false };
   throw new RangeError(
     `Cannot watch: after is ${
-      describeFound(after).slice(0, 100)
+      clip(describeFound(after), 100)
     }, expected the cursor of an event or a query`,
   );
 }

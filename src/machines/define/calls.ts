@@ -17,6 +17,7 @@ import {
   invalidInput,
   isSchemaBug,
 } from "../../contracts/state_machine.ts";
+import { clip } from "../../util/clip.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import { isObject } from "../../util/is_object.ts";
 import { type Handler, MAX_NAME_LENGTH } from "./releases/release.ts";
@@ -165,7 +166,7 @@ export function toErrorReply(
   }
   onBug(bug);
   const error = { ...describeError(bug), isBug: true } as const;
-  const publicMessage = publicMessageOf(bug)?.slice(0, MAX_ERROR_LENGTH);
+  const publicMessage = clip(publicMessageOf(bug) ?? "", MAX_ERROR_LENGTH);
   return { error: publicMessage ? { ...error, publicMessage } : error };
 }
 
@@ -174,7 +175,7 @@ function describeError(
 ): Pick<HandlerError, "code" | "message"> {
   const fields = isObject(thrown) ? thrown : {};
   const { code, name, message = messageOf(thrown) } = fields;
-  const text = (value: unknown) => messageOf(value).slice(0, MAX_ERROR_LENGTH);
+  const text = (value: unknown) => clip(messageOf(value), MAX_ERROR_LENGTH);
   return {
     code: typeof code === "number" ? code : text(code ?? name ?? "Error"),
     message: text(message),

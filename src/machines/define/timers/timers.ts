@@ -18,6 +18,7 @@ import { BYTE_ARRAY } from "../../../codec/bytes_schema.ts";
 import { decodeOwnCbor } from "../../../codec/cbor.ts";
 import { messageOf } from "../../../contracts/errors.ts";
 import type { Term } from "../../../core/types.ts";
+import { clip } from "../../../util/clip.ts";
 import {
   findNewProperty,
   type InputSchemas,
@@ -104,13 +105,13 @@ export function countCrashes(
  * input may already fill half of the entry.
  */
 export function abbreviate(error: unknown, maxBytes: number): string {
-  return messageOf(error).slice(0, Math.min(MAX_ERROR_LENGTH, maxBytes / 16));
+  return clip(messageOf(error), Math.min(MAX_ERROR_LENGTH, maxBytes / 16));
 }
 
 /** Truncates a reason further, for a full store. */
 export function truncateReason(reason: string): string {
   const buffer = new Uint8Array(BRIEF_ERROR_BYTES);
-  return reason.slice(0, new TextEncoder().encodeInto(reason, buffer).read);
+  return clip(reason, new TextEncoder().encodeInto(reason, buffer).read);
 }
 
 /** Returns the command or task that a timer needs if the release omits it. */
@@ -262,7 +263,7 @@ export class Timers {
     const path = findNewProperty(this.#release, meta, stamped, "timer");
     return path === undefined
       ? undefined
-      : `the property ${path.slice(0, MAX_PATH_LENGTH)}`;
+      : `the property ${clip(path, MAX_PATH_LENGTH)}`;
   }
 
   /**
