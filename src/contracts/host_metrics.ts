@@ -53,7 +53,12 @@ export interface MeasuredHost {
     isHidden(group: GroupId): boolean;
     selectorOf(group: GroupId): string;
   };
-  readonly memory: { readonly usedBytes: number; readonly maxBytes: number };
+  readonly memory: {
+    readonly usedBytes: number;
+    /** Number of members that the quota limits. */
+    readonly sharerCount: number;
+    readonly maxBytes: number;
+  };
   readonly problems: Pick<ProblemList, "review">;
 }
 

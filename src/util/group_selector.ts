@@ -30,6 +30,19 @@ export function parseSelector(
   return isNumber ? Number(digits) : text;
 }
 
+/** The catalog's own group, which has no name and needs no `--group`. */
+const FIRST = `${NUMBER_PREFIX}1`;
+
+/** Returns what a table calls a group. */
+export function labelGroup(selector: string): string {
+  return selector === FIRST ? "(first group)" : selector;
+}
+
+/** Returns what a sentence calls a group. */
+export function nameGroup(selector: string | number): string {
+  return selector === FIRST ? "the first group" : `group ${selector}`;
+}
+
 /** The inverse of {@linkcode parseSelector}. */
 export function formatSelector(
   group: number | string,

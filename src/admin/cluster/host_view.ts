@@ -22,7 +22,7 @@ import type {
   GroupHost,
 } from "../../host/raft_group.ts";
 import type { NamedGroup } from "../../util/describe_groups.ts";
-import { parseSelector } from "../../util/group_selector.ts";
+import { nameGroup, parseSelector } from "../../util/group_selector.ts";
 import { sleep } from "../../util/timers.ts";
 import { type HttpError, noSuchGroup, unavailable } from "../http_error.ts";
 
@@ -162,13 +162,12 @@ export class HostView {
 
   /**
    * Returns the total size of the host's states and their shared quota, or
-   * `undefined` if the host has a single group and no catalog.
+   * `undefined` if the host has a single group, or if that quota limits none.
    */
   usage(): { stateBytes: number; maxStateBytes: number } | undefined {
     const memory = this.#firstMember && findHost(this.#firstMember)?.memory;
-    const isShared = this.catalog !== undefined ||
-      this.host.status().groupCount > 1;
-    if (!isShared || !memory?.usedBytes) return undefined;
+    const isShared = this.host.status().groupCount > 1;
+    if (!isShared || !memory?.sharerCount) return undefined;
     return { stateBytes: memory.usedBytes, maxStateBytes: memory.maxBytes };
   }
 
@@ -246,7 +245,9 @@ export class HostView {
     );
     if (waiting !== undefined) {
       const name = this.nameOf(group);
-      const message = `This host waits for group ${name}: ${waiting.reason}`;
+      const message = `This host waits for ${
+        nameGroup(name)
+      }: ${waiting.reason}`;
       return unavailable("waiting", message);
     }
     const awaited = this.#firstMember === undefined ? this.first : group;

@@ -8,6 +8,7 @@ import { ISSUED_ABOVE } from "../../catalog/list/entries.ts";
 import { isRaftError, messageOf } from "../../contracts/errors.ts";
 import type { MemberStatus } from "../../contracts/status.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
+import { nameGroup } from "../../util/group_selector.ts";
 import { addCount } from "../../util/maps.ts";
 import { type HostView, isWitness } from "./host_view.ts";
 import type { AdminSettings } from "../options.ts";
@@ -125,8 +126,8 @@ export class Operations {
       throw new HttpError(
         409,
         "notFirstGroup",
-        `Cannot change the members of group ${name}: change the members of group ${
-          this.#view.nameOf(first)
+        `Cannot change the members of group ${name}: change the members of ${
+          nameGroup(this.#view.nameOf(first))
         }, and the other groups follow`,
       );
     }
@@ -191,7 +192,7 @@ export class Operations {
     await Promise.all([own.id, ...memberIds(own)].map(visit));
     if (failures.length === 0) return [...visited].sort((a, b) => a - b);
     const name = this.#view.nameOf(group);
-    const message = `Cannot purge all members of group ${name}: ${
+    const message = `Cannot purge all members of ${nameGroup(name)}: ${
       failures.join("; ")
     }`;
     throw unavailable("notPurged", message);

@@ -9,6 +9,7 @@ import { messageOf } from "../../contracts/errors.ts";
 import { PROBE, PROBED } from "../../host/startup/discovery/protocol.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
 import { describeGroups } from "../../util/describe_groups.ts";
+import { nameGroup } from "../../util/group_selector.ts";
 import { getOrAdd } from "../../util/maps.ts";
 import { noop } from "../../util/tasks.ts";
 import type { HostView } from "./host_view.ts";
@@ -309,7 +310,9 @@ function describeChange(
   const expected = dataVoters.map(({ id }) => id).join(", ");
   for (const { group, name = group, voters } of groups) {
     const found = voters.join(", ");
-    if (found !== expected) return `group ${name} still has voters ${found}`;
+    if (found !== expected) {
+      return `${nameGroup(name)} still has voters ${found}`;
+    }
   }
   return null;
 }

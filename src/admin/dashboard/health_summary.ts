@@ -5,6 +5,7 @@
  * @module
  */
 import type { NamedGroup } from "../../util/describe_groups.ts";
+import { nameGroup } from "../../util/group_selector.ts";
 import { nameMembers } from "../../util/wording.ts";
 import type { Report } from "./report.ts";
 
@@ -272,7 +273,7 @@ function checkReadiness(
       if (!ids.includes(id) || !unready?.reasons.length) continue;
       const { group, name = group, reasons } = unready;
       advice.push(
-        `Member ${id} says about group ${name}: ${reasons.join("; ")}.`,
+        `Member ${id} says about ${nameGroup(name)}: ${reasons.join("; ")}.`,
       );
     }
   }
@@ -296,8 +297,8 @@ function checkGroups(
   if (waiting.length > 0) {
     const { length, 0: first } = waiting;
     found.push(
-      length === 1
-        ? `group ${first?.name ?? first?.group} has no leader`
+      length === 1 && first !== undefined
+        ? `${nameGroup(first.name ?? first.group)} has no leader`
         : `${length} groups have no leader`,
     );
     advice.push(

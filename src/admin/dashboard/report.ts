@@ -34,7 +34,8 @@ export const reportSchema = z.object({
   commitIndex: number,
   lastIndex: number,
   snapshotBytes: number,
-  /** `stateBytes` and `maxStateBytes` cover all groups of the host. */
+  /** True if `stateBytes` and `maxStateBytes` cover all groups of the host. */
+  isQuotaShared: z.boolean().optional(),
   stateBytes: number.nullable(),
   maxStateBytes: number.nullable(),
   serving: z.boolean(),
@@ -105,7 +106,8 @@ export class Reporter {
     const { commitIndex, lastIndex, leader, members, stopped, ...status } =
       group.status();
     const { id, role, snapshotBytes, term } = status;
-    const { maxStateBytes, stateBytes } = this.#view.usage() ?? status;
+    const usage = this.#view.usage();
+    const { maxStateBytes, stateBytes } = usage ?? status;
     const { reasons, serving } = group.explain();
     // The members of a quiesced group send nothing, so a long silence is not a
     // failure, even just after the group has woken.
@@ -122,6 +124,7 @@ export class Reporter {
       commitIndex,
       lastIndex,
       snapshotBytes,
+      isQuotaShared: usage !== undefined,
       stateBytes,
       maxStateBytes,
       members: members.map((one) =>

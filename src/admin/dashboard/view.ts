@@ -143,6 +143,7 @@ function describeMember(
     version: report?.version ?? null,
     term: report?.term ?? null,
     snapshotBytes: report?.snapshotBytes || null,
+    isQuotaShared: report?.isQuotaShared,
     stateBytes: report?.stateBytes ?? null,
     maxStateBytes: report?.maxStateBytes ?? null,
     problems: report?.problems ?? [],

@@ -12,6 +12,7 @@ import type {
 } from "../../contracts/status.ts";
 import { jointVote } from "../../core/tracker.ts";
 import type { MemberId } from "../../core/types.ts";
+import { nameGroup } from "../../util/group_selector.ts";
 import type { Snapshots } from "../snapshots/snapshots.ts";
 import type { MemberContext } from "../context/context.ts";
 import { describeConflict } from "../peers/conflicts.ts";
@@ -401,7 +402,9 @@ function describeConnections(
       return [];
     }
     return [
-      `member ${id} does not respond, although its host at "${address}" is connected: check that group ${context.name} runs there, that the configuration of member ${id} contains member ${self}, that member ${id} can connect to member ${self}, and that no other process runs as member ${self}`,
+      `member ${id} does not respond, although its host at "${address}" is connected: check that ${
+        nameGroup(context.name)
+      } runs there, that the configuration of member ${id} contains member ${self}, that member ${id} can connect to member ${self}, and that no other process runs as member ${self}`,
     ];
   });
 }

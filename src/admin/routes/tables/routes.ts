@@ -25,6 +25,8 @@ import {
 } from "../../../machines/define/browse.ts";
 import { REPAIR } from "../../../machines/define/calls.ts";
 import { RELEASE_ID } from "../../../machines/define/state/fingerprint.ts";
+import { clip } from "../../../util/clip.ts";
+import { nameGroup } from "../../../util/group_selector.ts";
 import { audit, identify } from "../../http/audit.ts";
 import {
   findDatabase,
@@ -99,8 +101,9 @@ function findMember(context: Context, view: HostView): AnyDefinedGroup {
   const reason = view.catalog?.member.group === member.group
     ? "it is the catalog, which has no tables"
     : "its machine is not from defineMachine()";
-  const message =
-    `Cannot use group ${name}: ${reason}. Choose another group with --group; \`balsa groups\` lists them`;
+  const message = `Cannot use ${
+    nameGroup(name)
+  }: ${reason}. Choose another group with --group; \`balsa groups\` lists them`;
   throw new HttpError(404, "noTables", message);
 }
 
@@ -251,8 +254,9 @@ function addSqlRoute(
     const db = findDatabase(member);
     if (db === undefined) {
       const name = view.nameOf(member.group);
-      const message =
-        `Cannot run SQL: group ${name} is not from openDatabase()`;
+      const message = `Cannot run SQL: ${
+        nameGroup(name)
+      } is not from openDatabase()`;
       throw new HttpError(404, "noTables", message);
     }
     const sql = await readText(bodies, c.req.raw, MAX_SQL_BYTES);
@@ -276,7 +280,7 @@ function refuseSql(error: Error & { code?: string }): never {
   throw new HttpError(
     422,
     error.code ?? "badRequest",
-    error.message.slice(0, 1_000),
+    clip(error.message, 1_000),
   );
 }
 
