@@ -11,7 +11,7 @@ const FOLDER = "src/admin/dashboard";
 const FILES = {
   template: ["page.html"],
   style: ["page.css"],
-  script: ["page.js", "groups_table.js", "data_page.js"],
+  script: ["page.js", "groups_table.js", "data_page.js", "focus.js"],
 };
 
 /** The generated module, relative to the root. */

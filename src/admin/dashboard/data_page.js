@@ -101,7 +101,13 @@ async function browse(wanted) {
       after,
       limit: PAGE_ROWS,
     });
-    showRows(await get(`${dataPath(group)}/rows?${query}`), wanted);
+    const getRows = (query) => get(`${dataPath(group)}/rows?${query}`);
+    const page = await getRows(query);
+    const isMiss = page.rows.length === 0 && prefix !== "" && after === "";
+    const all = isMiss &&
+      await getRows(new URLSearchParams({ table, limit: 1 }));
+    showRows(page, wanted);
+    if (isMiss) write($("#range"), explainMiss(wanted, all.rows[0]));
     write($("#data-error"), "");
   } catch ({ message }) {
     if (signal.aborted) return;
@@ -110,6 +116,22 @@ async function browse(wanted) {
     write($("#range"), "");
     write($("#data-error"), message);
   }
+}
+
+/** Says what a search without results has compared, given the table's first row. */
+function explainMiss({ index, prefix }, first) {
+  if (first === undefined) return "No rows: the table is empty.";
+  const typed = `"${escapeText(prefix)}"`;
+  if (index) {
+    return `No rows match ${typed}. The index ${index} finds only whole values, in the order ${prefixField.placeholder}.`;
+  }
+  const key = clip(stringify(first.key), MAX_HEADING_LENGTH);
+  const rule = typeof first.key === "string"
+    ? `the start of a key such as ${key}, and is case-sensitive`
+    : Array.isArray(first.key)
+    ? `whole parts at the start of a key such as ${key}`
+    : `only a whole key, because the keys are numbers such as ${key}`;
+  return `No rows match ${typed}. The search finds ${rule}. It does not look at values.`;
 }
 
 function askForAdminToken() {
@@ -133,7 +155,7 @@ function showGroupChoice() {
   if (!isSame) {
     groupField.replaceChildren(
       ...groups.map(({ selector }) =>
-        new Option(escapeText(selector), selector)
+        new Option(labelGroup(selector), selector)
       ),
     );
   }
@@ -141,7 +163,6 @@ function showGroupChoice() {
 }
 
 function showOverview({ commands = [], queries = [], tables = [] }) {
-  const hadFocus = $("#tables").contains(document.activeElement);
   $("#tables").replaceChildren(...tables.map((table) => {
     const { bytes, isCapped, name, rowCount } = table;
     const button = create("button", TITLES.get(name) ?? escapeText(name), {
@@ -154,7 +175,6 @@ function showOverview({ commands = [], queries = [], tables = [] }) {
     button.append(create("span", bytes ? `${rows} · ${size(bytes)}` : rows));
     return button;
   }));
-  if (hadFocus) $("#tables [aria-current=true]")?.focus();
   const isSql = commands.length + queries.length === 0;
   $("#call").hidden = $("#call-title").hidden = isSql;
   prefixField.hidden = isSql || place.table === "$timers";
@@ -289,6 +309,7 @@ function createHeading(name, reserved) {
 function createValueCell(value) {
   const text = value?.$date ?? stringify(value);
   const cell = createClipped("td", text, MAX_PROPERTY_LENGTH);
+  cell.classList.toggle("long", text.length > 16);
   cell.classList.toggle("wide", text.length > 36);
   return cell;
 }
@@ -307,10 +328,21 @@ function createCell(column, value) {
   return cell;
 }
 
+/** As in src/util/clip.ts. */
+function clip(text, maxLength) {
+  if (text.length <= maxLength) return text;
+  const graphemes = new Intl.Segmenter().segment(text.slice(0, maxLength + 2));
+  return text.slice(0, graphemes.containing(maxLength).index);
+}
+
 function createClipped(name, text, maxLength) {
-  const element = create(name, text.slice(0, maxLength));
+  const element = create(name, clip(text, maxLength));
   if (text.length > maxLength) {
-    const onclick = () => write(element, text);
+    const onclick = (event) => {
+      // Following the link would scroll the page, and move the focus.
+      event.preventDefault();
+      write(element, text);
+    };
     element.append(create("a", "… show all", { href: "#data", onclick }));
   }
   return element;

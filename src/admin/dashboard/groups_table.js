@@ -6,12 +6,16 @@ const GROUPS_MS = 2_000;
 
 const { compare: compareNames } = new Intl.Collator("en", { numeric: true });
 
+/** As in src/util/group_selector.ts. */
+const labelGroup = (selector) =>
+  selector === "number:1" ? "(first group)" : escapeText(selector);
+
 /** For each column: title, text of a cell, comparison, and first direction. */
 const GROUP_COLUMNS = [
   [
     "Name",
-    ({ selector }) => escapeText(selector).replaceAll("\n", "\\n"),
-    (a, b) => compareNames(a.selector, b.selector),
+    ({ selector }) => labelGroup(selector).replaceAll("\n", "\\n"),
+    (a, b) => compareNames(labelGroup(a.selector), labelGroup(b.selector)),
     1,
   ],
   ["Size", ({ bytes }) => orDash(bytes, size), (a, b) => a.bytes - b.bytes, -1],
@@ -71,7 +75,9 @@ function showGroupTable() {
   const [, , compare] = GROUP_COLUMNS[order.column];
   const isExact = ({ selector }) => selector === groupSearch.value;
   const found = groups.filter(({ problems, selector }) =>
-    [selector, ...problems].some((text) => text.toLowerCase().includes(wanted))
+    [selector, labelGroup(selector), ...problems].some((text) =>
+      text.toLowerCase().includes(wanted)
+    )
   ).sort((a, b) =>
     // Put an exact match first, because a short name can match more groups than
     // the table shows.

@@ -7,6 +7,7 @@ const RETRY_MS = 500;
 /** Update interval while the page is hidden. */
 const HIDDEN_MS = 10_000;
 const DAY_MS = 86_400_000;
+const WRONG_TOKEN = "The token is wrong";
 
 const HEALTH = { "Running": "good", "Lost data": "bad", "Down": "bad" };
 const COLOURS = { good: "#18864a", warning: "#f5b400", bad: "#d02030" };
@@ -205,10 +206,12 @@ function showMember(card, member) {
   mark(card, HEALTH[state] ?? "warning");
   const role = member.isLeader ? "Leader" : ROLES[member.kind];
   const isSilent = state === "Down" || state === "Unreachable";
-  write($(".role", card), isSilent ? "" : role);
+  write($(".role", card), isSilent || member.isStale ? "" : role);
   const silence = silentMs === null ? "" : ` for ${duration(silentMs)}`;
   write($(".state span", card), state + silence);
   const ofQuota = (bytes) => `${size(bytes)} of ${size(member.maxStateBytes)}`;
+  const isShared = cluster.members.some((one) => one.isQuotaShared);
+  const stateLabel = isShared ? "All groups" : "State";
   const versions = new Set(cluster.members.flatMap((one) => one.version ?? []));
   // Always show every row, so that unknown values do not shift the layout.
   writeRows($(".facts", card), [
@@ -216,7 +219,7 @@ function showMember(card, member) {
     ["Writes to catch up", orDash(behind, format)],
     ["Term", orDash(member.term, format)],
     ...cluster.members.some((one) => one.stateBytes !== null)
-      ? [["State", orDash(member.stateBytes, ofQuota)]]
+      ? [[stateLabel, orDash(member.stateBytes, ofQuota)]]
       : [],
     ["Snapshot", orDash(snapshotBytes, size)],
     ["Address", member.address],
@@ -330,20 +333,27 @@ function show(state) {
   refreshGroups();
 }
 
-/** Shows when the page stopped being live. */
+/** Withdraws what the page has said about the present, which it no longer knows. */
 function endLive() {
   if (cluster === undefined) return;
   write($("#live"), `Not live since ${formatTime(cluster.at)}`);
+  for (const member of cluster.members) {
+    const state = member.stopped === null ? "Unknown" : "Down";
+    const unknown = { behind: null, silentMs: null, transfers: [] };
+    Object.assign(member, { state, isStale: true, ...unknown });
+  }
+  showMembers();
+  for (const [figure] of charts) write($(".now", figure), "–");
+  write($("#groups-error"), "The table is out of date.");
 }
 
 /** Reports the lost connection, and links to other members. */
 function showLost(reason) {
+  endLive();
   if (cluster === undefined || cluster.id === null) {
-    endLive();
     const title = "This page cannot show the cluster yet.";
     return showHealth("bad", title, { advice: [reason] });
   }
-  endLive();
   const { members, id: self } = cluster;
   const lost = `This page cannot reach member ${self}: ${reason}.`;
   const restart =
@@ -355,27 +365,23 @@ function showLost(reason) {
   }
   const own = members.find(({ id }) => id === self);
   const stopped = own?.stopped ?? null;
-  const state = stopped === null ? "Unreachable" : "Down";
-  Object.assign(own ?? {}, { state, isLeader: false });
-  showMembers();
-  const voters = members.filter(({ kind }) => /voter|witness/.test(kind));
-  const running = voters.filter(({ state }) => HEALTH[state] === "good");
-  const isEnough = running.length * 2 > voters.length;
   const links = linksTo(members);
-  const advice = [`Writes probably ${isEnough ? "still" : "do not"} work.`];
+  const advice = ["This page cannot tell whether writes work."];
   if (links.length > 0) {
-    advice.push("Open the page of another member to be sure.");
+    advice.push(
+      "Open the page of another member. If none opens, all may be down.",
+    );
   }
   if (own !== undefined) {
     const condition = stopped !== null
       ? "Solve this problem. Then"
       : links.length > 0
-      ? `If that page says that member ${self} is down,`
+      ? `Unless another page shows member ${self} running,`
       : `If member ${self} does not run,`;
     advice.push(`${condition} ${restart}`);
   }
   showHealth(
-    isEnough ? "warning" : "bad",
+    "bad",
     own === undefined
       ? `Member ${self} has left the cluster. It served this page.`
       : stopped === null
@@ -397,12 +403,28 @@ const headers = () => ({
 async function check(response) {
   if (response.ok) return;
   tokenField.hidden = response.status !== 401 && response.status !== 403;
+  if (response.status === 401 && token !== "") {
+    throw new Error(`${WRONG_TOKEN}: the server refuses it`);
+  }
   const { error } = await response.json().catch(() => ({}));
   const { data, message = `The server responded with ${response.status}` } =
     error ?? {};
   throw new Error(
     data === undefined ? message : `${message}; data: ${JSON.stringify(data)}`,
     { cause: error },
+  );
+}
+
+/** Returns the typed token. `fetch` would fail on one that no header can carry. */
+function readToken() {
+  const text = $("input", tokenField).value.trim();
+  const [foreign] = /[^\x21-\x7e]/u.exec(text) ?? [];
+  if (foreign === undefined) return text;
+  const code = foreign.codePointAt(0).toString(16).toUpperCase();
+  throw new Error(
+    `${WRONG_TOKEN}: it contains "${escapeText(foreign)}" (U+${
+      code.padStart(4, "0")
+    }), which no token has`,
   );
 }
 
@@ -439,10 +461,10 @@ function ask(title, text, run, fields) {
   form.onsubmit = async (event) => {
     event.preventDefault();
     const last = token;
-    if (!tokenField.hidden) token = $("input", tokenField).value.trim();
     $("#confirm").disabled = true;
     write($("#outcome"), "Working… If you close this, the work continues.");
     try {
+      if (!tokenField.hidden) token = readToken();
       await run(closing.signal);
       if (!closing.signal.aborted) dialog.close();
     } catch ({ message }) {
@@ -452,6 +474,9 @@ function ask(title, text, run, fields) {
       if (closing.signal.aborted) return;
       write($("#outcome"), message);
       $("#confirm").disabled = false;
+      // The button lost the focus when it was disabled.
+      if (!tokenField.hidden) $("input", tokenField).focus();
+      else if (!form.contains(document.activeElement)) $("#confirm").focus();
     }
   };
 }
@@ -484,7 +509,7 @@ let entered;
 function askForToken() {
   const text = token === ""
     ? "The page forgets the token when you close or reload it."
-    : "The server refuses this token.";
+    : `${WRONG_TOKEN}: the server refuses it.`;
   ask("Enter the token", text, () => entered(), tokenField);
 }
 

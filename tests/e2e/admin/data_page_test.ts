@@ -7,6 +7,7 @@ import * as z from "zod";
 import { defineMachine, Table } from "@balsa/raft";
 import { adminApp } from "@balsa/raft/admin";
 import { startTestCluster } from "@balsa/raft/testing";
+import { newQueue } from "../../../examples/job_queue/machine.ts";
 import { TOKEN } from "../../support/admin/cluster.ts";
 import { defineLinks } from "../../support/machines/define/links.ts";
 import { newMails } from "../../support/machines/define/mails.ts";
@@ -305,4 +306,68 @@ it("the Data page shows properties as columns", NEEDS_BROWSER, async () => {
   }
   await page.getByRole("link", { name: "show all" }).click();
   await see(text);
+});
+
+it("the Data page suits the job queue", NEEDS_BROWSER, async () => {
+  await using cluster = await startTestCluster(newQueue);
+  const { commands } = cluster.member(1);
+  const family = "👩‍👩‍👧";
+  const bodies = [family.repeat(20), "Send the invoice to Ada. ".repeat(9)];
+  for (let at = 0; at < 22; at++) {
+    await commands.add({ body: bodies[at] ?? `Resize photo ${at}` });
+  }
+  await commands.claim({ visibilityMs: 3_600_000 });
+  for (const id of [2, 3]) adminApp(cluster.member(id));
+  await using server = Deno.serve(
+    { hostname: "127.0.0.1", port: 0, onListen() {} },
+    adminApp(cluster.member(1), { insecure: true }).fetch,
+  );
+  await using page = await open(`http://127.0.0.1:${server.addr.port}/#data`);
+  const { capture, click, see } = drive(page);
+  const focused = (selector: string) =>
+    page.locator(`${selector}:focus`).waitFor();
+
+  await page.setViewportSize({ width: 1_280, height: 700 });
+  await see(`"${family.repeat(14)}… show all`);
+  await capture("jobs");
+  const overflow = "rows.scrollWidth - rows.clientWidth";
+  assertEquals(await page.evaluate(overflow), 0);
+
+  await page.getByRole("link", { name: "show all" }).first().press("Enter");
+  await focused("#rows tr:first-child button");
+  await page.locator("#next").press("Enter");
+  await see("21–22 of 22");
+  await focused("#previous");
+  await page.getByRole("button", { name: "Edit" }).first().click();
+  const editor = page.getByLabel("Value as JSON");
+  const job = JSON.parse(await editor.inputValue());
+  await editor.fill("{");
+  await submit(page);
+  await focused("#confirm:enabled");
+  await editor.fill(JSON.stringify({ ...job, body: "edited" }));
+  await confirm(page);
+  await page.getByRole("cell", { name: "edited" }).waitFor();
+  await focused(`[aria-label="Edit jobs[${job.id}]"]`);
+  await page.getByRole("button", { name: "Delete" }).last().click();
+  await confirm(page);
+  await see("21–21 of 21");
+  await focused(`[aria-label="Delete jobs[${job.id}]"]`);
+  await click("Delete");
+  await confirm(page);
+  await see("No rows");
+  await focused("#data *");
+  await click("Timers");
+  await page.getByRole("heading", { name: "Timers" }).waitFor();
+  await focused("#tables [aria-current=true]");
+  assertEquals(await page.evaluate(overflow), 0);
+
+  await click("jobs");
+  await page.getByLabel("Key prefix").fill("invoice");
+  await click("Refresh");
+  await see("only a whole key, because the keys are numbers");
+  await capture("miss");
+  await page.getByLabel("Index").selectOption("byStatus");
+  await page.getByLabel("First values").fill("rea");
+  await click("Refresh");
+  await see("finds only whole values, in the order [status, id]");
 });

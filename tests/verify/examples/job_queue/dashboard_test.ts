@@ -43,7 +43,7 @@ describe("the dashboard of the job queue", () => {
         clients.start();
         const page = await open(`${server(1).url}/admin`);
         await enterToken(page, "a-wrong-token");
-        await page.getByText("The server refuses this token.").waitFor();
+        await page.getByText("The token is wrong").waitFor();
         await review(page, "token");
         await enterToken(page, TOKEN);
         await verdict(page, "Writes work. All 3 members are running.");

@@ -72,6 +72,14 @@ describe("the dashboard of a cluster", () => {
     },
   );
 
+  it("shows the same quota after the first write", NEEDS_BROWSER, async () => {
+    await card(page, 1).getByText("0 B of 1 GiB").waitFor();
+    const url = `${cluster.url(1)}/kv/a`;
+    await (await fetch(url, { method: "PUT", body: "b" })).text();
+    await card(page, 1).getByText(/^[1-9].* of 1 GiB$/).waitFor();
+    await page.getByRole("cell", { name: "(first group)" }).waitFor();
+  });
+
   for (const colorScheme of ["light", "dark"] as const) {
     for (const width of [360, 1_280]) {
       it(
@@ -107,6 +115,7 @@ describe("the dashboard of a cluster", () => {
     await page.keyboard.press("Enter");
     await finish(page);
     await card(page, target).getByText("Leader", { exact: true }).waitFor();
+    await card(page, target).locator("button:focus:visible").waitFor();
     await summary.click();
   });
 
@@ -212,12 +221,37 @@ describe("the dashboard of a cluster", () => {
   );
 
   it(
+    "shows no member as running while all hang or are dead",
+    NEEDS_BROWSER,
+    async () => {
+      const sendAll = (signal: "SIGSTOP" | "SIGCONT") =>
+        cluster.ids.forEach((id) => cluster.process(id).send(signal));
+      for (
+        const [begin, end] of [
+          [() => sendAll("SIGSTOP"), () => sendAll("SIGCONT")],
+          [() => cluster.kill([1, 2, 3]), () => cluster.startAll()],
+        ] as const
+      ) {
+        await begin();
+        await verdict(page, /^This page cannot reach member 1: /);
+        await page.screenshot({ path: "dist/screenshots/all-down.png" });
+        assertEquals(await page.locator("[data-health=good]").count(), 0);
+        await page.getByText("cannot tell whether writes work").waitFor();
+        await end();
+        await verdict(page, "Writes work. All 3 members are running.");
+        assertEquals(await page.locator("li[data-health=good]").count(), 3);
+      }
+    },
+  );
+
+  it(
     "links to the other members when the member serving the page is killed",
     NEEDS_BROWSER,
     async () => {
       await cluster.kill([1]);
       await verdict(page, /^This page cannot reach member 1: /);
-      await page.getByText("Writes probably still work.").waitFor();
+      await page.getByText("This page cannot tell whether writes work.")
+        .waitFor();
       await page.getByRole("link", { name: "Open member 2" }).click();
       await page.waitForURL(`${cluster.url(2)}/`);
       await verdict(page, "Writes work, but member 1 is down.");
@@ -295,19 +329,25 @@ describe("the dashboard of an app with tokens", () => {
       await page.keyboard.press("Escape");
       await page.getByRole("button", { name: "Enter the token" }).click();
       await enter("wrong-token");
-      await dialog.getByText("The server refuses this token.").waitFor();
-      await enter(readToken);
+      await dialog.getByText("The token is wrong").waitFor();
+      await enter("token\u2013of-clients");
+      await dialog.getByText('The token is wrong: it contains "–"').waitFor();
+      await enter(` ${readToken}\u00a0`);
       await verdict(page, "Writes work. The only member is running.");
       await page.getByText("Change member 1").click();
       await page.getByRole("button", { name: "Take snapshot" }).click();
       await submit(page);
       await dialog.getByText("needs the administrator's token").waitFor();
+      await enter("wrong-token");
+      await dialog.getByText("The token is wrong").waitFor();
+      await dialog.locator("#token input:focus").waitFor();
       await enter(token);
       await dialog.waitFor({ state: "hidden" });
       await card(page, 1).getByText(/^\d+ B$/).waitFor();
       await page.getByText(/^Live: /).waitFor();
       [readToken, token] = ["a-newer-token", "a-newer-admin-token"];
       await page.getByText(/^Not live since /).waitFor();
+      await card(page, 1).getByText("Unknown").waitFor();
       await page.close();
       await server.shutdown();
     },
