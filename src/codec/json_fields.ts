@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { clip } from "../util/clip.ts";
 
 const MAX_SHOWN_LENGTH = 40;
 
@@ -25,7 +26,7 @@ export function findRepeatedField(json: string): string | undefined {
       const [fields, name] = [objects.at(-1), json.slice(start, end)];
       if (fields === undefined) return undefined;
       if (fields.has(name)) {
-        return `the field "${name.slice(0, MAX_SHOWN_LENGTH)}" is repeated`;
+        return `the field "${clip(name, MAX_SHOWN_LENGTH)}" is repeated`;
       }
       fields.add(name);
     }
