@@ -13,7 +13,7 @@ import { messageOf, RaftError } from "../contracts/errors.ts";
 import type { GroupHost } from "../host/raft_group.ts";
 import { isExposed } from "../util/exposure.ts";
 import { logOf } from "../util/log.ts";
-import { quoteWords } from "../util/quote_words.ts";
+import { formatCommandLine } from "../util/quote_words.ts";
 import { createApp } from "./app.ts";
 import { Connections } from "./http/listener/connections.ts";
 import { startListener } from "./http/listener/listen.ts";
@@ -88,11 +88,13 @@ export function prepareServer(
       throw new RaftError("listenFailed", message, { cause });
     });
     if (file !== undefined) {
-      const flags = ["--endpoint", listen, "--token-file", file.path];
+      // The system chooses the port if `listen` has port 0.
+      const endpoint = listen.replace(/\d+$/, `${server.address.port}`);
+      const flags = { endpoint, "token-file": file.path };
       warnOfToken(
         host,
-        `so it generated one in ${file.path}. Enter it at http://${listen}/ or run: balsa members ${
-          quoteWords(flags)
+        `so it generated one in ${file.path}. Enter it at http://${endpoint}/ or run: ${
+          formatCommandLine("members", [], flags)
         }`,
       );
     }

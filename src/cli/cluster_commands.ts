@@ -9,6 +9,7 @@ import { messageOf } from "../contracts/errors.ts";
 import { formatBytes } from "../util/format_bytes.ts";
 import { NUMBER_PREFIX } from "../util/group_selector.ts";
 import { parseOrNull } from "../util/parse_json.ts";
+import { formatCommand } from "../util/quote_words.ts";
 import { sleep } from "../util/timers.ts";
 import {
   changedSchema,
@@ -27,6 +28,7 @@ import { type CliExitCode, EXIT, ExitError, usage } from "./exit.ts";
 import { isId } from "./forms.ts";
 import { formatMs, formatTable, progressBar, showProgress } from "./output.ts";
 import { jsonPost, ResponseError } from "./servers.ts";
+import { repeatFlags } from "./suggestions.ts";
 
 /** Polling interval of `ready --wait`. */
 const POLL_MS = 250;
@@ -298,7 +300,7 @@ async function showDeletion(
   const group = groups.find(({ selector }) => selector === name);
   const changes = pending.filter((text) =>
     text.startsWith(`Group ${JSON.stringify(name)} `) ||
-    text.endsWith(` ${name}`)
+    text.replace(/`$/, "").endsWith(` ${name}`)
   );
   if (group === undefined && changes.length === 0) {
     const message =
@@ -306,16 +308,24 @@ async function showDeletion(
     throw new ResponseError(404, "noSuchGroup", message);
   }
   const { bytes = null, writesPerSecond = null } = group ?? {};
-  call.print({ deployment, group, pending: changes }, [
-    `would delete group ${name} and its data in the cluster "${deployment}"`,
-    ...bytes === null ? [] : [
-      `  it has ${formatBytes(bytes)}, and gets ${
-        writesPerSecond ?? 0
-      } writes per second`,
-    ],
-    ...changes.map((text) => `  ${text}`),
-    "Nothing was changed. Run the command with --yes to delete it.",
-  ]);
+  call.print(
+    { deployment, group, pending: changes },
+    [
+      `would delete group ${name} and its data in the cluster "${deployment}"`,
+      ...bytes === null ? [] : [
+        `  it has ${formatBytes(bytes)}, and gets ${
+          writesPerSecond ?? 0
+        } writes per second`,
+      ],
+      ...changes.map((text) => `  ${text}`),
+      `Nothing was changed. To delete it, run ${
+        formatCommand(call.name, [name], {
+          force: call.flags.has("force"),
+          yes: true,
+        })
+      }`,
+    ].map((line) => repeatFlags(call, line)),
+  );
   return EXIT.data;
 }
 

@@ -19,6 +19,7 @@ import {
 import { EXIT, ExitError, usage } from "./exit.ts";
 import { checkForm } from "./forms.ts";
 import type { CommandIo } from "./process_io.ts";
+import { repeatFlags } from "./suggestions.ts";
 import { type Lines, lostOutput, Terminal } from "./terminal.ts";
 
 /** The commands that every program has. */
@@ -110,12 +111,13 @@ async function runCommand(
   const parsed = parseCommand(program, args, (lines) => terminal.out(lines));
   if (parsed === undefined) return await finish(EXIT.ok, io);
   const { command, name } = parsed;
+  const call = new Invocation(parsed, terminal);
   try {
-    const code = await command.run(new Invocation(parsed, terminal));
+    const code = await command.run(call);
     return command.isServer === true ? code : await finish(code, io);
   } catch (error) {
     if (error instanceof ExitError && command.isServer !== true) {
-      error.message = withFlagNames(error.message, command);
+      error.message = repeatFlags(call, withFlagNames(error.message, command));
       error.json = withFlagNames(error.json, command);
     }
     throw withHint(error, program, name);
@@ -279,7 +281,11 @@ function refusal(
       : error.message.replace(/^error: |\.$/g, "").replace("\n(Did", " (did")
         // The value may be a credential, as in `--token=…`.
         .replace(/^(unknown option '[^=]*)=.*'/s, "$1'");
-    const message = `Cannot run "${name || program.name}": ${reason}`;
+    // Every flag has two dashes, so this may be a name such as -Qk7v.
+    const advice = /^unknown option '-(?![a-z]'|-[a-z])/.test(reason)
+      ? ". Put arguments that start with a dash last, after --"
+      : "";
+    const message = `Cannot run "${name || program.name}": ${reason}${advice}`;
     throw withHint(usage(message), program, name);
   };
 }

@@ -167,7 +167,7 @@ export async function runForce(call: Invocation): Promise<CliExitCode> {
   if (!flags.has("yes")) {
     const plan = await planForceNewCluster(options);
     call.print(plan, [
-      ...describeForce(plan, call.program.name),
+      ...describeForce(plan),
       `Nothing was changed. To apply the plan, add --storage-id ${plan.formerStorageId} --yes`,
     ]);
     return EXIT.data;
@@ -187,7 +187,7 @@ export async function runForce(call: Invocation): Promise<CliExitCode> {
     `start member ${id} at ${address} with deployment "${outcome.deployment}" and the join option`
   );
   call.print(outcome, [
-    ...describeForce(outcome, call.program.name),
+    ...describeForce(outcome),
     `done: the new storage id is ${outcome.storageId}; the old data is now in ${outcome.kept}`,
     ...new Set(starts),
   ]);

@@ -16,6 +16,7 @@ import { formatCell } from "./data_commands.ts";
 import { type CliExitCode, EXIT, ExitError } from "./exit.ts";
 import { formatTable, showProgress } from "./output.ts";
 import { ResponseError } from "./servers.ts";
+import { repeatFlags } from "./suggestions.ts";
 
 /**
  * Timeout of a request. It is longer than a member allows for the largest
@@ -53,7 +54,10 @@ async function prompt(call: Invocation, input: Readable): Promise<CliExitCode> {
   for await (const line of lines) {
     if (text === "" && /^\s*\./.test(line)) {
       io.err(
-        "Cannot run dot commands. balsa data lists the tables, and Ctrl+D quits",
+        repeatFlags(
+          call,
+          "Cannot run dot commands. `balsa data` lists the tables, and Ctrl+D quits",
+        ),
       );
     } else text += `${line}\n`;
     const state = classify(text);
@@ -90,9 +94,10 @@ function classify(text: string) {
 }
 
 async function send(
-  { form, io, servers }: Invocation,
+  call: Invocation,
   body: string | Uint8Array<ArrayBuffer>,
 ): Promise<CliExitCode> {
+  const { form, io, servers } = call;
   const init = { method: "POST", body, timeoutMs: RESPONSE_MS };
   const request = servers.read("/sql", sqlOutputSchema, init).catch(explain);
   const output = await showProgress(io, () => "running", request);
@@ -111,7 +116,12 @@ async function send(
     if (changes !== undefined) io.out(`rows changed: ${changes}`);
   }
   if (isTruncated) {
-    io.err("More rows were omitted: use LIMIT, or balsa data --json");
+    io.err(
+      repeatFlags(
+        call,
+        "More rows were omitted: use LIMIT, or `balsa data TABLE --json`",
+      ),
+    );
   }
   return EXIT.ok;
 }

@@ -50,7 +50,7 @@ export function adviseOnCode(
       : `; use ${names.credentials}`;
   }
   if (code === "noSuchGroup") {
-    return '; run the command "groups" to list the groups';
+    return "; `balsa groups` lists the groups";
   }
   return code === "unknownRoute"
     ? `; check the mount path in ${names.url} (the built-in admin server has none)`

@@ -5,9 +5,20 @@
  */
 import { escapeControls } from "./log.ts";
 
+/** Values by flag name. `true` is a switch, and a list repeats the flag. */
+export type Flags = Readonly<
+  Record<string, string | boolean | readonly string[] | undefined>
+>;
+
+/** A word as {@linkcode quoteWords} prints it. */
+const WORD = /(?:[\w.:=/,-]|'[^']*'|\\'|\$'(?:[^'\\]|\\.)*')+/g;
+/** A command as {@linkcode formatCommand} prints it. */
+const COMMAND = new RegExp(`\`balsa((?: ${WORD.source})+)\``, "g");
+
 export function quoteWords(words: readonly string[]): string {
   return words.map((word) => {
-    if (/^[\w.:=-]+$/.test(word)) return word;
+    // zsh expands a leading equals sign.
+    if (/^(?!=)[\w.:=/,-]+$/.test(word)) return word;
     // Control characters are printed as escapes, which only $'…' decodes.
     return escapeControls(word) === word
       ? `'${word.replaceAll("'", `'\\''`)}'`
@@ -16,18 +27,57 @@ export function quoteWords(words: readonly string[]): string {
 }
 
 /**
- * Returns a `balsa` command for a message. It always names the group, because
- * the default group depends on the admin app.
+ * Returns a `balsa` command. One that acts on a group must have the flag `group`,
+ * because the default group depends on the admin app.
  */
-export function formatCommand(
-  group: string,
+export function formatCommandLine(
   command: string,
-  operand: string,
-  ...flags: string[]
+  operands: readonly string[] = [],
+  flags: Flags = {},
 ): string {
-  flags.push(`--group=${group}`);
-  const words = operand.startsWith("-")
-    ? [...flags, "--", operand]
-    : [operand, ...flags];
-  return `\`balsa ${command} ${quoteWords(words)}\``;
+  const words = operands.some((one) => one.startsWith("-"))
+    ? [...toWords(flags), "--", ...operands]
+    : [...operands, ...toWords(flags)];
+  return `balsa ${command} ${quoteWords(words)}`.trimEnd();
+}
+
+/** Returns a `balsa` command in backticks, for use within a message. */
+export function formatCommand(
+  command: string,
+  operands?: readonly string[],
+  flags?: Flags,
+): string {
+  return `\`${formatCommandLine(command, operands, flags)}\``;
+}
+
+/**
+ * Adds flags to the commands in a text, because a member does not know how an
+ * operator reaches it. A command keeps the flags that it already has.
+ *
+ * @param flagsOf Gets the words of a command, still quoted.
+ */
+export function completeCommands(
+  text: string,
+  flagsOf: (words: readonly string[]) => Flags,
+): string {
+  return text.replace(COMMAND, (_, line: string) => {
+    const words: string[] = line.match(WORD) ?? [];
+    const end = words.includes("--") ? words.indexOf("--") : words.length;
+    const present = words.slice(0, end)
+      .map((word) => /^\$?'?--([a-z-]+)/.exec(word)?.[1]);
+    const missing = Object.entries(flagsOf(words))
+      .filter(([name]) => !present.includes(name));
+    const added = toWords(Object.fromEntries(missing));
+    words.splice(end, 0, ...added.map((word) => quoteWords([word])));
+    return `\`balsa ${words.join(" ")}\``;
+  });
+}
+
+/** With `=`, a value that starts with a dash cannot be taken for a flag. */
+function toWords(flags: Flags): string[] {
+  return Object.entries(flags).flatMap(([name, value = false]) =>
+    typeof value === "boolean"
+      ? value ? [`--${name}`] : []
+      : [value].flat().map((one) => `--${name}=${one}`)
+  );
 }

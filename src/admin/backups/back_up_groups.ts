@@ -15,6 +15,8 @@ import {
   combineBackups,
   type GroupBackup,
 } from "../../host/snapshots/backup.ts";
+import { NUMBER_PREFIX } from "../../util/group_selector.ts";
+import { formatCommand } from "../../util/quote_words.ts";
 import { inParallel } from "../../util/tasks.ts";
 import type { HostView, ListedGroup } from "../cluster/host_view.ts";
 
@@ -132,7 +134,11 @@ async function capture(
       throw failure ??
         new RaftError(
           "notMember",
-          "Its member does not run on this host. Ask another member, or run `balsa explain` for the reason",
+          `Its member does not run on this host. Ask another member, or run ${
+            formatCommand("explain", [], {
+              group: name ?? NUMBER_PREFIX + group,
+            })
+          } for the reason`,
         );
     }
   } catch (cause) {

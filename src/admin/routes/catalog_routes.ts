@@ -175,9 +175,14 @@ export function addRestoreRoutes(app: OpenAPIHono, parts: Parts): void {
   });
 }
 
+/** How many cancellations a host remembers, so that it logs each one once. */
+const MAX_CANCELED = 16;
+
 /** The routes are hidden, because only the mover can run the steps in a safe order. */
 export function addMoveRoutes(app: OpenAPIHono, parts: Parts): void {
   const { view } = parts;
+  // A mover repeats its cancellation until the group serves again.
+  let canceled: string[] = [];
   for (const step of Object.keys(MOVE_STEPS) as MoveStep[]) {
     app.openapi({
       ...post(`/groups/{name}/move/${step}`, parts),
@@ -194,11 +199,16 @@ export function addMoveRoutes(app: OpenAPIHono, parts: Parts): void {
       const moves = requireMoves(view);
       const run = () => moves[step](name, input as never).catch(refuseCreation);
       const action = `${step} the move of group ${JSON.stringify(name)}`;
-      const isAudited = ["begin", "finish", "cancel"].includes(step);
+      const key = JSON.stringify([step, name, input]);
+      const isAudited = ["begin", "finish", "cancel"].includes(step) &&
+        !canceled.includes(key);
       const output = isAudited
-        ? audit<unknown>(c, view.get(), action, run)
-        : run();
-      return c.json(await output as object, 200);
+        ? await audit<unknown>(c, view.get(), action, run)
+        : await run();
+      if (isAudited && step === "cancel") {
+        canceled = [key, ...canceled].slice(0, MAX_CANCELED);
+      }
+      return c.json(output as object, 200);
     });
   }
 }

@@ -46,7 +46,7 @@ import {
   statusSchema,
 } from "../schemas.ts";
 import { NUMBER } from "../../util/group_selector.ts";
-import { quoteWords } from "../../util/quote_words.ts";
+import { formatCommand } from "../../util/quote_words.ts";
 
 /** Maximum number of groups that an explanation names. */
 const MAX_EXPLAINED = 10;
@@ -318,7 +318,7 @@ function checkReady(
   if (problem !== null) {
     throw refuse(
       "notReady",
-      `${problem}; run "balsa explain" on this member for details`,
+      `${problem}; run \`balsa explain\` on this member for details`,
     );
   }
   if (!isHealthy(member)) {
@@ -366,11 +366,11 @@ function explain(view: HostView, group: number): ExplanationBody {
   const others = (serving && group === view.first ? view.unready() : [])
     .filter((other) => other.group !== group).map(({ selector }) => selector);
   if (others.length > 0) {
-    const flag = quoteWords([`--group=${others[0]}`]);
+    const command = formatCommand("explain", [], { group: others[0] });
     reasons.push(
       `this member is not ready in other groups (${
         others.slice(0, MAX_EXPLAINED).join(", ")
-      }): \`balsa explain ${flag}\` says why`,
+      }): ${command} says why`,
     );
   }
   return { serving, reasons };
@@ -407,6 +407,6 @@ async function explainSurvey(
   }
   return [
     ...lines,
-    "for the cause of another member's problem, run `balsa explain` on that member",
+    "for the cause of another member's problem, run `balsa explain --endpoint=URL` on that member",
   ];
 }

@@ -4,14 +4,16 @@
  * @module
  */
 import { NUMBER_PREFIX } from "../../util/group_selector.ts";
-import { quoteWords } from "../../util/quote_words.ts";
+import { type Flags, formatCommand } from "../../util/quote_words.ts";
 import { type CatalogEntry, type MovePlan, ownerOf } from "./entries.ts";
 
 /** Returns `undefined` unless the entry stands for a change that is under way. */
 export function describePending(entry: CatalogEntry): string | undefined {
   const name = ownerOf(entry);
   const group = `Group ${JSON.stringify(name)}`;
-  const remove = `balsa groups delete ${quoteWords([name])}`;
+  // Without --yes, the command first shows which cluster it has reached.
+  const remove = (selector: string, flags?: Flags) =>
+    formatCommand("groups delete", [selector], flags);
   switch (entry.stage) {
     case "active":
       if (entry.move === undefined) return;
@@ -20,24 +22,34 @@ export function describePending(entry: CatalogEntry): string | undefined {
         : describeMove(name, entry.move);
     case "requested":
     case "bootstrapping":
-      return `${group} is being created, which needs a majority of the hosts. To cancel, run: ${remove}`;
+      return `${group} is being created, which needs a majority of the hosts. To cancel, run ${
+        remove(name)
+      }`;
     case "restoring":
-      return `${group} is being restored by member ${entry.builder}. To cancel, run: balsa groups delete ${NUMBER_PREFIX}${entry.group}`;
+      return `${group} is being restored by member ${entry.builder}. To cancel, run ${
+        remove(NUMBER_PREFIX + entry.group)
+      }`;
     case "accepted":
-      return `${group} is switching to restored data, which finishes as soon as the old and the new group have a quorum. To delete both, run: ${remove} --force`;
+      return `${group} is switching to restored data, which finishes as soon as the old and the new group have a quorum. To delete both, run ${
+        remove(name, { force: true })
+      }`;
     case "deleting":
-      return `${group} is being deleted, which needs its quorum. To finish without it, run: ${remove} --force`;
+      return `${group} is being deleted, which needs its quorum. To finish without it, run ${
+        remove(name, { force: true })
+      }`;
     case "abandoned":
-      return `${group} is being deleted by force, which needs every host. To finish, start or remove the missing hosts, and run: ${remove} --force`;
+      return `${group} is being deleted by force, which needs every host. To finish, start or remove the missing hosts, and run ${
+        remove(name, { force: true })
+      }`;
   }
 }
 
 export function describeMove(name: string, { to }: MovePlan): string {
   return `Group ${JSON.stringify(name)} is moving to ${
     JSON.stringify(to)
-  }, and refuses all calls. Unless the move is still running, finish it with: balsa groups move ${
-    quoteWords([name])
-  } --to URL. Until the destination serves it, --cancel undoes the move`;
+  }, and refuses all calls. Unless the move is still running, finish it with ${
+    formatCommand("groups move", [name], { to: "URL" })
+  }, where URL is the destination's admin app. Until the destination serves it, --cancel undoes the move`;
 }
 
 export function describeUnclaimed(

@@ -8,6 +8,7 @@ import { fenceError } from "../../rsm/control_entries.ts";
 import type { LogIndex } from "../../core/types.ts";
 import { sleep } from "../../util/timers.ts";
 import type { ForwardableWait, Wait } from "../calls/pending_call.ts";
+import { formatCommand } from "../../util/quote_words.ts";
 import type { Member } from "./member.ts";
 
 type PurgeParts = Pick<Member, "context" | "feed" | "phase" | "runner">;
@@ -39,12 +40,17 @@ export async function untilMigrated<C, R, Q, A>(
   if (await poll(member, wait, isDone)) return;
   const find = (code: string) =>
     problems.review().find((problem) => problem.code === code)?.message;
+  const group = member.context.engine.directory.selectorOf(
+    member.status().group,
+  );
   const why = runner.versions?.problem ?? find("migrationFailed") ?? (
     (runner.versions?.stored ?? 0) < version
       ? "the upgrade has not begun. Complete it or roll it back"
       : find("storeFull") !== undefined
       ? "the store is full, which pauses a migration that grows it"
-      : 'the leader has rows left to rewrite. "balsa explain" there shows whether it is stuck'
+      : `the leader has rows left to rewrite. With its URL, ${
+        formatCommand("explain", [], { group, endpoint: "URL" })
+      } shows whether it is stuck`
   );
   throw new RaftError(
     "timeout",

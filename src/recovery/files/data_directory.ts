@@ -41,6 +41,7 @@ import { isRaftError } from "../../contracts/errors.ts";
 import { FrozenFileSystem } from "./frozen_file_system.ts";
 import type { Source } from "../groups/source.ts";
 import { ToolError } from "../tool_error.ts";
+import { formatCommand } from "../../util/quote_words.ts";
 
 /** Maximum number of attempts to read a directory that is being changed. */
 export const MAX_ATTEMPTS = 5;
@@ -172,7 +173,9 @@ function refuseDatabase(path: string): void {
   const fileSystem = nodeFileSystem();
   if (findDatabaseKind(path)) {
     throw new RangeError(
-      `Cannot use "${path}": it is a key-value storage, and this command needs a write-ahead log. To check its entries, use balsa dump. If it is damaged, replace the member or restore a backup`,
+      `Cannot use "${path}": it is a key-value storage, and this command needs a write-ahead log. To check its entries, run ${
+        formatCommand("dump", [path])
+      }. If it is damaged, replace the member or restore a backup`,
     );
   }
   const [database] = listDatabases(fileSystem, path);

@@ -6,15 +6,14 @@
  * @module
  */
 import { describeGroups } from "../../util/describe_groups.ts";
+import { formatCommand } from "../../util/quote_words.ts";
 import type { ForcedGroupPlan, ForcePlan } from "./force_plan.ts";
 
 export const REVIVAL_WARNING =
   "warning: a group that has moved to another cluster since this data was written serves here again, and both copies accept writes. Delete such groups before clients connect. See docs/runbooks/move-tenant.md";
 
-/** @param program The name of the CLI program, for the suggested commands. */
 export function* describeForce(
   plan: ForcePlan,
-  program = "balsa",
 ): Generator<string> {
   const { asGroup, directory, groups } = plan;
   yield `${directory}: deployment "${plan.formerDeployment}" ends, "${plan.deployment}" starts`;
@@ -36,7 +35,7 @@ export function* describeForce(
   yield `  members ${
     removed.sort((a, b) => a - b).join(",")
   } are refused permanently; new members can join`;
-  yield* describeExceptions(plan, program);
+  yield* describeExceptions(plan);
 }
 
 function* describeLogs(groups: readonly ForcedGroupPlan[]): Generator<string> {
@@ -60,7 +59,6 @@ function* describeLogs(groups: readonly ForcedGroupPlan[]): Generator<string> {
 
 function* describeExceptions(
   { asGroup, groups, leftOut, unclaimed }: ForcePlan,
-  program: string,
 ): Generator<string> {
   if (asGroup !== null) {
     if (leftOut.length === 0) return;
@@ -69,7 +67,11 @@ function* describeExceptions(
   }
   const warnings = [[
     leftOut,
-    `no data has survived. If the cluster lists such a group without a leader, delete it with: ${program} groups delete NAME --force`,
+    `no data has survived. If the cluster lists such a group without a leader, delete it with ${
+      leftOut.map(({ name = "NAME" }) =>
+        formatCommand("groups delete", [name], { force: true })
+      ).join(", ")
+    }`,
   ], [
     groups.filter(({ isDiverged }) => isDiverged),
     "the state has diverged, so the member starts only with the option recovery.recheck",
@@ -77,7 +79,7 @@ function* describeExceptions(
   for (const { group, name } of unclaimed) {
     yield `warning: group ${group}, an unlisted copy of ${
       JSON.stringify(name)
-    }, is kept but not served. After the start, \`${program} groups\` shows it`;
+    }, is kept but not served. After the start, \`balsa groups\` shows it`;
   }
   for (const [affected, text] of warnings) {
     if (affected.length === 0) continue;

@@ -145,7 +145,7 @@ describe("The views of an operator", () => {
       const { offset } = await send(0, -40);
       await sleep(1_000);
       const [, command = ""] =
-        /^Group "a" is being restored by member 1\. To cancel, run: balsa (groups delete number:\d+)$/m
+        /^Group "a" is being restored by member 1\. To cancel, run `balsa (groups delete number:\d+.*)`$/m
           .exec(await runCli(app, "groups")) ?? [];
       await runCli(app, ...command.split(" "), "--yes");
       await sleep(1_000);

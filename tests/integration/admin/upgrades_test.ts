@@ -26,7 +26,7 @@ it("the admin app reports incompatible releases, and when an upgrade becomes irr
     await untilShown(app, /compatible release on member 1/);
     assertEquals(
       (await call(app, "GET /readyz")).json.error.message,
-      `Cannot serve: the member's release ${cause} the stored data; run "balsa explain" on this member for details`,
+      `Cannot serve: the member's release ${cause} the stored data; run \`balsa explain\` on this member for details`,
     );
   };
   try {

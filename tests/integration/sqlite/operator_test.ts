@@ -57,6 +57,16 @@ async function withDatabase(test: (setup: Setup) => Promise<void>) {
 }
 
 describe("balsa sql", () => {
+  it("runs a script with a BOM and CRLF, and names UTF-16", () =>
+    withDatabase(async ({ run }) => {
+      const script =
+        "\ufeffBEGIN; -- a\r\nINSERT INTO t VALUES (1);\r\nCOMMIT;\r\n";
+      assertEquals(await run(["sql"], script), "0: rows changed: 1");
+      assertEquals(await run(["sql", script]), "0: rows changed: 1");
+      const wide = Buffer.from(script, "utf16le");
+      assertMatch(await run(["sql"], wide), /^1: .*not UTF-8/);
+    }));
+
   for (const version of ["3.40", "3.53"]) {
     it(`loads all or nothing of a dump from SQLite ${version}`, () =>
       withDatabase(async ({ db, run }) => {

@@ -167,8 +167,10 @@ async function findBounds(
   const { rows: [first] } = await source.scan({ table, ...ALL, limit: 1 });
   const sample = decodeKey(first?.key ?? "");
   const hasStrings = typeof [sample].flat()[0] === "string";
-  return parseOrRefuse(() => {
-    const start = fromJson(parseKeyText(key ?? prefix, hasStrings));
+  const text = key ?? prefix;
+  const readings = [() => parseKeyText(text, hasStrings), () => text];
+  return await findReading(source, { table }, readings, (json) => {
+    const start = fromJson(json);
     if (key !== undefined) return only(encodeKey(start));
     const isPart = Array.isArray(sample) && !Array.isArray(start);
     return toBounds({ prefix: isPart ? [start] : start });
@@ -201,13 +203,44 @@ async function findIndexBounds(
   // Whether 12 means 12 or "12" depends on the first values of the index.
   const strings = toIndexBounds({ id, ...found }, { from: [""] });
   const { rows } = await source.scan({ table, index, ...strings, limit: 1 });
-  return parseOrRefuse(() => {
-    const hasStrings = rows.length > 0;
-    const values = !hasStrings && /^(?:true|false|null)$/.test(prefix)
+  const asJson = () =>
+    /^(?:true|false|null)$/.test(prefix)
       ? JSON.parse(prefix)
-      : fromJson(parseKeyText(prefix, hasStrings));
-    return toIndexBounds({ id, ...found }, { prefix: [values].flat() });
-  });
+      : parseKeyText(prefix);
+  const hasStrings = rows.length > 0;
+  const readings = hasStrings
+    ? [() => parseKeyText(prefix, hasStrings), () => prefix, asJson]
+    : [asJson];
+  return await findReading(
+    source,
+    { table, index },
+    readings,
+    (json) =>
+      toIndexBounds({ id, ...found }, { prefix: [fromJson(json)].flat() }),
+  );
+}
+
+/**
+ * Text such as `[1]` may be JSON or a string, so the stored rows decide. Returns
+ * the bounds of the first reading that selects a row, or else of the first one.
+ */
+async function findReading(
+  source: TableSource,
+  scope: Pick<PageRange, "table" | "index">,
+  readings: readonly (() => unknown)[],
+  select: (json: unknown) => Bounds,
+): Promise<Bounds> {
+  for (const read of readings) {
+    let bounds: Bounds;
+    try {
+      bounds = select(read());
+    } catch {
+      continue;
+    }
+    const { rows } = await source.scan({ ...scope, ...bounds, limit: 1 });
+    if (rows.length > 0) return bounds;
+  }
+  return parseOrRefuse(() => select(readings[0]?.()));
 }
 
 /** @throws {HttpError} 400, if `parse` throws. */

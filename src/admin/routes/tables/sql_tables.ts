@@ -103,7 +103,7 @@ function parseCursor(query: PageQuery, key: KeyPart[]): string[] | undefined {
   const refuse = (why: string) =>
     new HttpError(400, "badRequest", `Cannot read ${query.table}: ${why}`);
   if (query.key !== undefined || query.index !== undefined || query.prefix) {
-    throw refuse("to filter an SQL table, use balsa sql");
+    throw refuse("to filter an SQL table, use `balsa sql`");
   }
   if (!query.after) return undefined;
   const parts = readCursor([query.table, key], query).toString().split(",");

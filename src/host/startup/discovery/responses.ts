@@ -86,7 +86,7 @@ function planJoin(
   const { conf, members } = status;
   if (conf.removedAddresses?.includes(address) === true) {
     const selector = directory.selectorOf(status.group);
-    const command = formatCommand(selector, "add", address);
+    const command = formatCommand("add", [address], { group: selector });
     return {
       reason:
         `the member at "${address}" was removed from the group. To let it return, run ${command} or call admit()`,

@@ -45,7 +45,7 @@ export function listFailedTimers(
       : tasks.has(name)
       ? `a task ${name} has failed and is being retried: fix the cause`
       : `a timer of the command ${name} has failed and is being retried: fix the command`;
-    const cancel = formatCommand(group, "timers cancel", id);
+    const cancel = formatCommand("timers cancel", [id], { group });
     // Do not suggest cancelling a timer that only waits for free space. It is
     // healthy, and its work would be lost.
     const message = error === "storeFull" && !tasks.has(name)
@@ -74,7 +74,7 @@ function* listQuarantined(
     const reason = isPaused && readBreaker(store, name).reason ||
       readTimer(store, dueAt, id).error;
     const kind = tasks.has(name) ? "task" : "command";
-    const retry = formatCommand(group, "timers retry", id);
+    const retry = formatCommand("timers retry", [id], { group });
     yield {
       code: "timerQuarantined",
       subject: name,

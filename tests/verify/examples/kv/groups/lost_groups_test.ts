@@ -114,7 +114,7 @@ it("force-new-cluster suggests a command to delete a group that has no data, and
     );
     assertMatch(
       out,
-      /^warning: group "7": no data.*balsa groups delete NAME --force/m,
+      /^warning: group "7": no data.*balsa groups delete 7 --force/m,
       err,
     );
     await start(4, "new").line(/^ready/);
