@@ -39,14 +39,13 @@ import {
   type KeyedCall,
   moveOf,
 } from "../list/entries.ts";
+import { formatCommand } from "../../util/quote_words.ts";
 import { DraftBuilder } from "./draft_builder.ts";
 import { BackupStream, type GroupRestoreOptions } from "./group_backup.ts";
 
 const RESTORE_MS = 600_000;
 /** How long the group that a restore replaces gets to confirm its quorum. */
 const CONFIRM_MS = 10_000;
-const IF_FAILED =
-  "If the old group has failed permanently, force its deletion (`balsa groups delete --force`), and restore again";
 
 /** One attempt of a call to build a draft, and to give it its name. */
 interface Attempt {
@@ -136,10 +135,17 @@ async function tryDraft(
     accepted,
     ({ list: { all } }) =>
       groupOf(all.get(draftOf(name))) === group && !isEnding(all.get(name))
-        ? `the switch needs a quorum of the catalog and of the old and the new group. ${IF_FAILED}`
+        ? `the switch needs a quorum of the catalog and of the old and the new group. ${
+          adviseDeletion(name)
+        }`
         : null,
   );
   return revision;
+}
+
+function adviseDeletion(name: string): string {
+  const command = formatCommand("groups delete", [name], { force: true });
+  return `If the old group has failed permanently, force its deletion (${command}), and restore again`;
 }
 
 /** Fills the draft, and replicates it. Returns its first term. */
@@ -198,7 +204,9 @@ async function confirmOld(
     () =>
       find() || findOld() !== old
         ? null
-        : `the old group does not run on this host. ${IF_FAILED}`,
+        : `the old group does not run on this host. ${
+          adviseDeletion(old.name)
+        }`,
   );
   await find()?.barrier(steps.remaining(wait)).catch((cause) => {
     wait.signal?.throwIfAborted();
@@ -211,7 +219,9 @@ async function confirmOld(
       throw toError(wait, refuse(cause.code, reason));
     }
     const reason =
-      `the old group is unavailable, so it cannot be replaced (${cause.message}). ${IF_FAILED}`;
+      `the old group is unavailable, so it cannot be replaced (${cause.message}). ${
+        adviseDeletion(old.name)
+      }`;
     throw withAction(cause, wait.action, { outcome: "notAppended", reason });
   });
 }

@@ -14,6 +14,7 @@ import type { StopReason } from "../../contracts/status.ts";
 import type { Removal } from "../../core/state/removal.ts";
 import type { GroupId, MemberId } from "../../core/types.ts";
 import { isWorkerd } from "../../util/runtime.ts";
+import { formatCommand } from "../../util/quote_words.ts";
 
 /** Returns the stop reason for an error that the member cannot recover from. */
 export function toStopReason(error: unknown): StopReason {
@@ -51,11 +52,14 @@ export function stopError(
 export function removalReason(
   group: string | GroupId,
   { reason, version }: Removal,
+  readmit?: { readonly address: string; readonly selector: string },
 ): StopReason {
   // This advice does not apply to Durable Objects, which have no data directory.
-  const advice = isWorkerd()
+  const advice = isWorkerd() || readmit === undefined
     ? ""
-    : '. To use this server again, move its data aside, start a new member with an empty directory and run "balsa add ADDRESS"';
+    : `. To use this server again, move its data aside, start a new member with an empty directory and run ${
+      formatCommand("add", [readmit.address], { group: readmit.selector })
+    }`;
   return {
     code: reason,
     message: reason === "removed"

@@ -46,7 +46,9 @@ it("a release proceeds once its bad rows are repaired, whether some or all membe
     }, { everyMs: 100 });
   /** A repair is safe to repeat, should an election interrupt it. */
   const repair = async (row: RegExp, command: RegExp, ...value: string[]) => {
-    const show = findWords(await see(row, "explain"), /run `balsa (.*?)`\)/);
+    const show = findWords(await see(row, "explain"), /run `balsa (.*?)`\)/)
+      // `see` tries every member.
+      .filter((word) => !word.startsWith("--endpoint="));
     const words = findWords(await see(/etag/, ...show), command);
     await until(async () => {
       const { code, err } = await balsa(...words, ...value);

@@ -87,9 +87,11 @@ async function startCluster(
   writeFileSync(tokenFile, token);
   /** The keys of the tasks that have started. They never finish. */
   const charges: string[] = [];
+  const warnings: string[] = [];
+  const log = { error() {}, warn: (line: string) => warnings.push(line) };
   const servers = await Promise.all(ids.map(async (id, at) => {
     const limits = { maxStateBytes };
-    const host = await hosts.startHost(id, { deployment, limits });
+    const host = await hosts.startHost(id, { deployment, limits, log });
     const catalog = await startCatalog(host, {
       members: ids.map(addressOf),
       newMachine: () => isMixed && at === 1 ? newOldShop() : newShop(),
@@ -117,6 +119,7 @@ async function startCluster(
   const cluster = {
     catalog,
     charges,
+    warnings,
     tokenFile,
     origin: `http://127.0.0.1:${ids[0]}`,
     get url() {
@@ -209,10 +212,10 @@ function moveByCli(from: Cluster, to: Cluster, ...flags: string[]) {
 }
 
 /** Runs the last command that a message prints. */
-function followAdvice(from: Cluster, to: Cluster, message: string) {
+function followAdvice(to: Cluster, message: string) {
   const command = present(message.match(/(?<=`balsa )[^`]+/g)?.at(-1));
   const words = command.replaceAll("'", "").split(" ");
-  return from.run(...words, `--to-token-file=${to.tokenFile}`);
+  return balsa(...words, `--to-token-file=${to.tokenFile}`);
 }
 
 const BEFORE = { copy: /\/backup$/, upload: /last=yes/, finish: /\/finish$/ };
@@ -469,7 +472,11 @@ describe("An unfinished move", () => {
       const { code, err } = await moveByCli(east, west);
       assert(code !== 0);
       assertMentions(err, "unfinished", "refuses all calls", "--cancel");
-      const advice = ['"west"', `balsa groups move ${NAME} --to`, "--cancel"];
+      const advice = [
+        '"west"',
+        `balsa groups move ${NAME} --to=URL`,
+        "--cancel",
+      ];
       for (const command of ["explain", "groups"]) {
         assertMentions((await east.run(command)).out, "groupMoving", ...advice);
       }
@@ -551,7 +558,15 @@ describe("An unfinished move", () => {
       const mistyped = await moveByCli(east, west, "--cancel", "--lost=wset");
       assertMentions(mistyped.err, '"wset"', '"west"', "unfinished");
       const { err } = await moveByCli(east, west, "--cancel");
-      const { code, out } = await followAdvice(east, west, err);
+      // A wrong port would get the same message.
+      assertMentions(err, "host and port", "docs/runbooks/move-tenant.md");
+      assert(!err.includes("--lost"), err);
+      const { code, out } = await moveByCli(
+        east,
+        west,
+        "--cancel",
+        "--lost=west",
+      );
       assertEquals(code, 0);
       assertMentions(out, '"east" serves', '"west"');
       await assertHome(east, west);
@@ -587,7 +602,7 @@ describe("An unfinished move", () => {
         assertEquals(code, 1, `${url} ${flag}`);
         if (url !== dead) {
           assert(!err.includes("--lost"), err);
-          const advised = await followAdvice(east, west, err);
+          const advised = await followAdvice(west, err);
           assertMentions(advised.err, "already serves");
         }
         await assertFenced(east);
@@ -604,6 +619,32 @@ describe("An unfinished move", () => {
       const canceling = move(east, west, { cancel: true, lost: ["west"] });
       await failure(canceling, "groupMoving");
       await assertFenced(east);
+    }));
+
+  it("is logged as canceled once by each host, however long that takes", () =>
+    withClusters(async (east, west) => {
+      await interrupt(east, west);
+      let repeats = 0;
+      east.proxy = async ({ url }, forward) => {
+        for (; url.endsWith("/cancel") && repeats < 5; repeats++) {
+          await forward();
+        }
+        return await forward();
+      };
+      await move(east, west, { cancel: true });
+      const lines = east.warnings.filter((line) =>
+        /asked to cancel/.test(line)
+      );
+      assertEquals(lines.length, 2, lines.join("\n"));
+    }));
+
+  it("directs the destination's advice at the destination", () =>
+    withClusters(async (east, west) => {
+      const error = { code: "groupExists", message: "Run `balsa groups`" };
+      const response = Response.json({ error }, { status: 409 });
+      intercept(west, /\/admit$/, () => Promise.resolve(response));
+      const { err } = await moveByCli(east, west);
+      assertMentions(err, `balsa groups --endpoint=${west.url} `);
     }));
 
   it("is canceled even if the source loses the first cancellation", () =>
@@ -652,7 +693,7 @@ describe("An unfinished move", () => {
       await assertFenced(east);
       await north.catalog.delete(NAME);
       assertMentions(err, "--lost=north");
-      assertEquals((await followAdvice(east, west, err)).err, "");
+      assertEquals((await followAdvice(west, err)).err, "");
       await assertHome(east, north);
     }));
 
@@ -766,7 +807,7 @@ describe("An unfinished move", () => {
         const { code, err } = await moveByCli(revived, west);
         assertEquals(code, 1);
         assertMentions(err, "only copy", "--lost=east");
-        assertEquals((await followAdvice(revived, west, err)).err, "");
+        assertEquals((await followAdvice(west, err)).err, "");
       });
       await assertHome(revived, west);
     }, { realIo: true }));

@@ -9,13 +9,15 @@
  */
 import type { MovePlan } from "../../../catalog/list/entries.ts";
 import type { StepOutput } from "../../../catalog/moves.ts";
-import { quoteWords } from "../../../util/quote_words.ts";
+import { type Flags, formatCommand } from "../../../util/quote_words.ts";
 
 /** What the operator has asked for. See `MoveGroupOptions`. */
 export interface Orders {
   readonly name: string;
   /** The destination's URLs, as advice prints them. */
   readonly urls: string;
+  /** The other flags that a suggested command needs to reach both clusters. */
+  readonly connection?: Flags | undefined;
   readonly cancel: boolean;
   readonly force: boolean;
   readonly lost: readonly string[];
@@ -33,16 +35,16 @@ export function judgeSilence(
   if (responder !== undefined) {
     throw new Undecided(
       `${error.message}. A member responds at ${responder}, so run: ${
-        formatMove({ ...orders, urls: responder }, ["--cancel"], [])
+        formatMove({ ...orders, urls: responder }, { cancel: true })
       }`,
     );
   }
   requireInvolved(orders, [to]);
   if (orders.lost.includes(to)) return;
+  // A wrong port looks like a dead cluster, and a pasted command would then leave
+  // two copies. So this message has none.
   throw new Undecided(
-    `${error.message}. "${to}" may be serving the group, so check the URL, and try its other hosts. Only if all of them are shut down for good, run: ${
-      formatMove(orders, ["--cancel"], [to])
-    }`,
+    `${error.message}. "${to}" may be serving the group, so check the host and port of the URL, and try its other hosts. Only if "${to}" is shut down for good, see docs/runbooks/move-tenant.md`,
   );
 }
 
@@ -72,7 +74,7 @@ export function judge(
   if (!isOther && lost.includes(plan.to)) {
     throw new Undecided(
       `"${plan.to}" is not lost, because it responds. Run: ${
-        formatMove(orders, cancel ? ["--cancel"] : [], [])
+        formatMove(orders, { cancel })
       }`,
     );
   }
@@ -128,7 +130,7 @@ function advise(
   if (mayFinish) {
     advice.push(
       `If a copy with all of the source's writes is served elsewhere, delete the source's copy with: ${
-        formatMove(orders, ["--force"], absent)
+        formatMove(orders, { force: true, lost: absent })
       }`,
     );
   }
@@ -137,13 +139,11 @@ function advise(
       `make sure that "${one}" never serves or passes on the group, `
     );
   if (!mayCancel) conditions.push(`delete the group in "${deployment}", `);
-  const flags = rivals.length > 0 ? ["--cancel"] : ["--cancel", "--force"];
+  const flags = { cancel: true, force: rivals.length === 0, lost: rivals };
   advice.push(
     `To serve the source's copy again, without the writes that were accepted elsewhere, ${
       conditions.join("")
-    }${conditions.length > 0 ? "and " : ""}run: ${
-      formatMove(orders, flags, rivals)
-    }`,
+    }${conditions.length > 0 ? "and " : ""}run: ${formatMove(orders, flags)}`,
   );
   return advice;
 }
@@ -175,16 +175,7 @@ function requireInvolved(
   );
 }
 
-function formatMove(
-  { name, urls }: Orders,
-  flags: readonly string[],
-  lost: readonly string[],
-): string {
-  const words = [
-    `--to=${urls}`,
-    ...flags,
-    ...lost.map((one) => `--lost=${one}`),
-  ];
-  const all = name.startsWith("-") ? [...words, "--", name] : [name, ...words];
-  return `\`balsa groups move ${quoteWords(all)}\``;
+function formatMove({ connection, name, urls }: Orders, flags: Flags): string {
+  const all = { to: urls, ...flags, ...connection };
+  return formatCommand("groups move", [name], all);
 }

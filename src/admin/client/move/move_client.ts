@@ -20,6 +20,7 @@ import {
 } from "../../../http/admin_client.ts";
 import { redactUrls } from "../../../util/redact.ts";
 import { within } from "../../../util/timers.ts";
+import { completeCommands, type Flags } from "../../../util/quote_words.ts";
 import type { RunStep } from "./mover.ts";
 
 const PROBE_MS = 5_000;
@@ -29,13 +30,17 @@ export class MoveClient {
   readonly #name: string;
   readonly #address: AdminAddress;
   readonly #options: AdminClientOptions;
+  readonly #flags: Flags;
   #hasResponded = false;
 
+  /** @param flags Direct the commands that this cluster suggests at this cluster. */
   constructor(
     name: string,
     address: AdminAddress,
     options: Omit<AdminClientOptions, "toError">,
+    flags: Flags,
   ) {
+    this.#flags = flags;
     this.#name = name;
     this.#address = { ...address, url: `${address.url}`.replace(/\/$/, "") };
     this.#options = { ...options, toError: (failed) => this.#toError(failed) };
@@ -101,7 +106,9 @@ export class MoveClient {
     return fromErrorData({
       ...error,
       code: isKnown ? sent : status < 500 ? refusal : "noLeader",
-      message: `${text} (reported by ${this.http.label})${advice}`,
+      message: `${
+        completeCommands(text, () => this.#flags)
+      } (reported by ${this.http.label})${advice}`,
     });
   }
 }

@@ -14,6 +14,7 @@ import {
 import type { SettingNames } from "../../../http/advice.ts";
 import { formatBytes } from "../../../util/format_bytes.ts";
 import { NUMBER_PREFIX } from "../../../util/group_selector.ts";
+import type { Flags } from "../../../util/quote_words.ts";
 import { redactUrls } from "../../../util/redact.ts";
 import { sleep } from "../../../util/timers.ts";
 import { uploadSchema } from "../../schemas.ts";
@@ -120,6 +121,8 @@ export function moveGroup(
 interface MoveCommand {
   /** All URLs of the destination, including that of the option `to`. */
   readonly endpoints: readonly string[];
+  /** The file of the destination's token, unless the source's token is used. */
+  readonly toTokenFile?: string | undefined;
   readonly from: SettingNames;
   readonly to: SettingNames;
 }
@@ -133,15 +136,21 @@ export async function moveGroupAmong(
   parseOptions("Cannot move a group", OPTIONS, options);
   const { cancel = false, force = false, progress = () => {}, signal } =
     options;
-  const connect = (side: "from" | "to", role: string) =>
+  const urls = command?.endpoints ?? [`${options.to.url}`];
+  const to = urls.map((url) => redactUrls(url)).join();
+  // The command line adds the flags of the source itself.
+  const endpoint = command ? undefined : redactUrls(`${options.from.url}`);
+  const connect = (side: "from" | "to", role: string, flags: Flags) =>
     new MoveClient(name, options[side], {
       role,
       names: command?.[side],
       signal,
-    });
-  const source = connect("from", "source");
-  const destination = connect("to", "destination");
-  const urls = command?.endpoints ?? [`${options.to.url}`];
+    }, flags);
+  const source = connect("from", "source", { endpoint });
+  const destination = connect("to", "destination", {
+    endpoint: to,
+    "token-file": command?.toTokenFile,
+  });
   const copy = async (move: MovePlan) => {
     // By number, so that a late request cannot get a later group with this name.
     const path = `/groups/${NUMBER_PREFIX}${move.group}/backup`;
@@ -171,7 +180,8 @@ export async function moveGroupAmong(
     source: source.runStep,
     destination: destination.runStep,
     findResponder: () => destination.findResponder(urls),
-    urls: urls.map((url) => redactUrls(url)).join(),
+    urls: to,
+    connection: { "to-token-file": command?.toTokenFile, endpoint },
     cancel,
     force,
     lost: options.lost ?? [],

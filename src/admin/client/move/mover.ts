@@ -18,6 +18,7 @@ import {
   RaftError,
   toClause,
 } from "../../../contracts/errors.ts";
+import { formatCommand } from "../../../util/quote_words.ts";
 import { judge, judgeSilence, type Orders, Undecided } from "./judge.ts";
 
 const POLL_MS = 250;
@@ -199,10 +200,8 @@ class Mover {
   }
 
   async #cancel(plan: MovePlan): Promise<void> {
-    const { progress, sleep, source } = this.#options;
-    progress(
-      "restoring the group in the source; `balsa explain` shows any failure",
-    );
+    const { name, progress, sleep, source } = this.#options;
+    progress("restoring the group in the source");
     for (let waitedMs = 0; waitedMs < REVIVE_MS; waitedMs += POLL_MS) {
       // A recovery of the source may lose the cancellation, so keep repeating it.
       await this.#retry(source, "cancel", plan);
@@ -211,7 +210,9 @@ class Mover {
       await sleep(POLL_MS);
     }
     throw new Error(
-      "The group is still fenced in the source. Run `balsa explain` to see why",
+      `The group is still fenced in the source. Run ${
+        formatCommand("explain", [], { group: name })
+      } to see why`,
     );
   }
 

@@ -103,7 +103,7 @@ describe("startMember() with the option admin", () => {
         await member.ready;
         const [, command = ""] = /run: balsa (.*?)"/.exec(text()) ?? [];
         const words = command.replaceAll("'", "").split(" ");
-        const path = words.at(-1) ?? "";
+        const path = /--token-file=(.*)/.exec(command)?.[1] ?? "";
         assertEquals(path.startsWith(directory), hasDirectory);
         assertEquals(statSync(path).mode & 0o777, 0o600);
         const token = readFileSync(path, "utf8").trim();

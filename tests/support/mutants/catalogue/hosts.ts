@@ -247,8 +247,8 @@ const PEER_MUTANTS: readonly Mutant[] = [
     what: "a member does not stop after it learned of its removal",
     tests: ["tests/unit/host/membership/membership_test.ts"],
     patches: [{
-      find: `this.#finish(removalReason(this.context.name, removal));`,
-      replace: `removalReason(this.context.name, removal);`,
+      find: `this.#finish(removalReason(this.context.name, removal, readmit));`,
+      replace: `removalReason(this.context.name, removal, readmit);`,
     }],
   },
 ];

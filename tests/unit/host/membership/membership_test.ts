@@ -241,8 +241,7 @@ describe("changeMembership()", () => {
       assertEquals(stopped?.code, "removed");
       assertStringIncludes(
         `${stopped?.message}`,
-        "empty directory",
-        "balsa add ADDRESS",
+        `empty directory and run \`balsa add ${gone.host.address} --group=1\``,
       );
     }));
 

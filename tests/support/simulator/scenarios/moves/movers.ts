@@ -131,7 +131,12 @@ export class Movers {
   #readAdvice(message: string): Partial<Command>[] {
     const gone = this.#world.sites.flatMap(({ lost }) => lost)
       .map(({ name }) => name);
-    return [...message.matchAll(/`balsa groups move [^`]*/g)].map(([text]) => ({
+    // For a destination that is silent, the runbook has the command.
+    const commands = message.replace(
+      /Only if "(.+)" is shut down for good, see docs/,
+      "`balsa groups move --cancel --lost=$1`",
+    ).match(/`balsa groups move [^`]*/g) ?? [];
+    return commands.map((text) => ({
       cancel: text.includes("--cancel"),
       force: text.includes("--force"),
       lost: text.match(/(?<=--lost=)\S+/g) ?? [],
