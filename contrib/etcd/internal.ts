@@ -26,12 +26,27 @@ export { prepareProcess } from "../../src/util/prepare_process.ts";
 export { onStopRequest } from "../../src/util/signals.ts";
 export { Throttle } from "../../src/util/throttle.ts";
 
+// The kinds of values in settings
+export {
+  ADDRESS,
+  formatHostPort,
+  type HostPort,
+  parseHostPort,
+} from "../../src/codec/kinds/address.ts";
+export { PATH } from "../../src/codec/kinds/path.ts";
+export { describeSlip } from "../../src/codec/kinds/slips.ts";
+export { decodeText } from "../../src/codec/kinds/text.ts";
+export { resolveDataPath } from "../../storage/node/data_path.ts";
+
 // Tokens, certificates and addresses
 export { type AccessTokens, hasAccess } from "../../src/admin/access.ts";
 export { CREDENTIAL_FILES } from "../../src/cli/credential_files.ts";
 export { ReloadedFiles } from "../../src/cli/reloaded_files.ts";
 export { isExposed } from "../../src/util/exposure.ts";
-export { isWebSocketUrl } from "../../src/util/websocket_url.ts";
+export {
+  hasWildcardHost,
+  isWebSocketUrl,
+} from "../../src/util/websocket_url.ts";
 export {
   dropExpired,
   parseCertificates,

@@ -1,5 +1,6 @@
 /** One member of a replicated job queue. README.md says how to run it. */
 import process from "node:process";
+import { parseListenAddress, splitList } from "@balsa/raft";
 import {
   adminApp,
   refuseForeignPages,
@@ -33,10 +34,10 @@ const { data: env, error } = z.object({
   EXPECT: z.coerce.number().optional(),
   RAFT_SECRET: z.string(),
   ADMIN_TOKEN: z.string(),
-  PUBLIC_URLS: z.string().transform((list) => list.split(","))
+  PUBLIC_URLS: z.string().transform(splitList)
     .pipe(z.array(z.url({ protocol: /^https?$/ }))).optional(),
   DEPLOYMENT: z.string().default("queue"),
-  JOIN: z.stringbool().optional(),
+  JOIN: z.string().trim().pipe(z.stringbool()).optional(),
   DATA_DIRECTORY: z.string().default("data"),
   BACKUP_DIRECTORY: z.string().min(1).optional(),
   ALERT_URL: z.url().optional(),
@@ -51,7 +52,7 @@ const queue = await startMember({
   address: env.RAFT_ADDRESS,
   clientAddress: env.HTTP_URL,
   members: env.EXPECT === undefined
-    ? env.MEMBERS.split(",")
+    ? splitList(env.MEMBERS)
     : { dns: env.MEMBERS, expect: env.EXPECT },
   secret: env.RAFT_SECRET,
   deployment: env.DEPLOYMENT,
@@ -70,7 +71,7 @@ queue.work({
   },
 }).catch(exitWithError);
 
-const { hostname, port } = new URL(env.HTTP_URL);
+const { hostname, port } = parseListenAddress(env.HTTP_URL);
 const urls = (env.PUBLIC_URLS ?? [env.HTTP_URL]).map((url) => new URL(url));
 const origins = urls.map((url) => url.origin);
 const rpc = rpcApp(queue, {
@@ -99,6 +100,6 @@ app.get(
 // HTTP_URL may be unreachable for a browser, as 0.0.0.0 is.
 app.get("/origins", (c) => c.json(env.PUBLIC_URLS ? origins : []));
 
-const server = serve({ fetch: app.fetch, hostname, port: Number(port || 80) });
+const server = serve({ fetch: app.fetch, hostname, port });
 console.log(`Member ${queue.id}: ${env.HTTP_URL}, dashboard at /admin`);
 shutDownOnSignal(queue, { server, drainMs: env.DRAIN_MS });

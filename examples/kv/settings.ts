@@ -5,6 +5,7 @@
 import { readFileSync } from "node:fs";
 import process from "node:process";
 import { parseArgs } from "node:util";
+import { splitList } from "@balsa/raft";
 import * as z from "zod";
 
 const count = z.string().regex(/^\d+$/, "expected a number").transform(Number);
@@ -28,7 +29,7 @@ const token = file.pipe(
   ),
 );
 const members = z.string().transform((list) =>
-  list.split(",").map((member) => {
+  splitList(list).map((member) => {
     const [, id, address = member] = /^(\d+)=(.+)$/.exec(member) ?? [];
     return id === undefined ? address : { id: Number(id), address };
   })
@@ -44,7 +45,9 @@ const schema = z.object({
   members: members.optional().describe("all Raft addresses: [ID=]ADDRESS,…"),
   expect: count.optional().describe("cluster size, if --members is a DNS name"),
   join: toggle.describe("join a running cluster, and never bootstrap one"),
-  data: z.string().default("data").describe("data directory"),
+  data: z.string().min(1, "it is empty").default("data").describe(
+    "data directory",
+  ),
   deployment: z.string().default("kv").describe("name of the cluster"),
   storage: z.enum(["wal", "sqlite", "deno-kv"]).default("wal")
     .describe("wal, sqlite or deno-kv"),
@@ -106,20 +109,18 @@ export function readCommandLine(): { command: string; settings: Settings } {
     }
     const given = FLAGS.map(({ name, setting }) => {
       const variable = `BALSA_${name.toUpperCase().replaceAll("-", "_")}`;
-      return [setting, values[name] ?? process.env[variable]];
+      const value = values[name] ?? process.env[variable];
+      // Stored data depends on these two, so the library refuses their slips.
+      const isExact = name === "data" || name === "deployment";
+      if (isExact || typeof value !== "string") return [setting, value];
+      if (/^["']/.test(value)) throw new Error(`--${name} includes its quotes`);
+      return [setting, value.trim()];
     });
     return { command, settings: schema.parse(Object.fromEntries(given)) };
   } catch (error) {
     console.error(`${explain(error as Error)}\nSee --help for all flags.`);
     process.exit(2);
   }
-}
-
-/** Splits `HOST:PORT` or a URL, for `server.listen()`. */
-export function parseAddress(address: string): { host: string; port: number } {
-  const url = new URL(address.includes("://") ? address : `http://${address}`);
-  const host = url.hostname.replace(/^\[|\]$/g, "");
-  return { host, port: Number(url.port || 80) };
 }
 
 /** Replaces the library's options in a message with the flags that set them. */

@@ -1,6 +1,7 @@
 /** Raft over WebSockets, which pass through HTTP proxies. */
 import { once } from "node:events";
 import { createServer } from "node:http";
+import { parseListenAddress } from "@balsa/raft";
 import {
   MAX_MESSAGE_BYTES,
   WebSocketTransport,
@@ -8,7 +9,6 @@ import {
 } from "@balsa/raft/transports/websocket";
 // @ts-types="@types/ws"
 import { WebSocket, WebSocketServer } from "ws";
-import { parseAddress } from "./settings.ts";
 
 /** This transport has no listener, so a server hands it the accepted sockets. */
 export async function listenForWebSockets(
@@ -16,7 +16,8 @@ export async function listenForWebSockets(
   options: WebSocketTransportOptions,
 ): Promise<WebSocketTransport> {
   const server = createServer((_, response) => response.writeHead(426).end());
-  await once(server.listen(parseAddress(address)), "listening");
+  const { hostname, port } = parseListenAddress(address);
+  await once(server.listen(port, hostname), "listening");
 
   const transport = new WebSocketTransport({
     ...options,

@@ -1,6 +1,11 @@
 /** One member of a shop on replicated SQLite. README.md says how to run it. */
 import process from "node:process";
-import { escapeControls, isRaftError } from "@balsa/raft";
+import {
+  escapeControls,
+  isRaftError,
+  parseListenAddress,
+  splitList,
+} from "@balsa/raft";
 import { adminApp, limitBodies, refuseForeignPages } from "@balsa/raft/admin";
 import { exitWithError, shutDownOnSignal } from "@balsa/raft/member";
 import { connectDrizzle, openDatabase, SqlError } from "@balsa/raft/sqlite";
@@ -19,9 +24,9 @@ const env = z.object({
   MEMBERS: z.string(),
   RAFT_SECRET: z.string(),
   ADMIN_TOKEN: z.string(),
-  HOST_NAMES: z.string().optional(),
+  HOST_NAMES: z.string().transform(splitList).default([]),
   DEPLOYMENT: z.string().default("shop"),
-  JOIN: z.stringbool().optional(),
+  JOIN: z.string().trim().pipe(z.stringbool()).optional(),
   DATA_DIRECTORY: z.string().default("data"),
   DRAIN_MS: z.coerce.number().optional(),
 }).parse(process.env);
@@ -29,7 +34,7 @@ const env = z.object({
 const db = await openDatabase({
   address: env.RAFT_ADDRESS,
   clientAddress: env.HTTP_URL,
-  members: env.MEMBERS.split(","),
+  members: splitList(env.MEMBERS),
   secret: env.RAFT_SECRET,
   deployment: env.DEPLOYMENT,
   join: env.JOIN,
@@ -47,14 +52,14 @@ const newProduct = z.strictObject({
 const newOrder = z.strictObject({ product: z.int(), quantity: z.int().min(1) })
   .array().max(100);
 
-const { hostname, port } = new URL(env.HTTP_URL);
+const { hostname, port } = parseListenAddress(env.HTTP_URL);
 const bodies = limitBodies(db.group, 16_384);
 const app = new Hono();
 app.route(
   "/admin",
   adminApp(db.group, { token: env.ADMIN_TOKEN, title: "Shop" }),
 );
-app.use(refuseForeignPages([hostname, ...env.HOST_NAMES?.split(",") ?? []]));
+app.use(refuseForeignPages([hostname, ...env.HOST_NAMES]));
 app.use((c, next) => {
   c.header("cache-control", "no-store"); // A cache would serve old stock levels.
   z.strictObject({}).parse(c.req.query()); // No route takes parameters.
@@ -119,7 +124,7 @@ function isViolation(error: Error): boolean {
 }
 
 const server = serve(
-  { fetch: app.fetch, hostname, port: Number(port || 80) },
+  { fetch: app.fetch, hostname, port },
   () => console.log(`The dashboard is at ${env.HTTP_URL}/admin`),
 );
 shutDownOnSignal(db.group, { server, drainMs: env.DRAIN_MS });

@@ -1,5 +1,5 @@
 // The settings that the servers and the witness share.
-import type { ListedMember } from "@balsa/raft";
+import { type ListedMember, splitList } from "@balsa/raft";
 import * as z from "zod";
 
 const ENV = z.object({
@@ -14,6 +14,6 @@ export function clusterOf(
   const { RAFT_SECRET, SERVERS, WITNESS } = ENV.parse(env);
   return {
     secret: RAFT_SECRET,
-    members: [...SERVERS.split(","), { address: WITNESS, role: "witness" }],
+    members: [...splitList(SERVERS), { address: WITNESS, role: "witness" }],
   };
 }

@@ -5,6 +5,7 @@
  */
 import fs from "node:fs";
 import process from "node:process";
+import { splitList } from "../codec/kinds/list.ts";
 import { moveGroupAmong } from "../admin/client/move/move_group.ts";
 import { MAX_PART_BYTES, uploadSchema } from "../admin/schemas.ts";
 import { uploadBackup } from "../admin/client/upload_backup.ts";
@@ -352,7 +353,7 @@ function newMembers(call: Invocation): MemberAddress[] {
     return [{ id: call.number("id") ?? 1, address: call.required("address") }];
   }
   // These are the ids that `startMember` chooses for a list of addresses.
-  const members = list.split(",").sort().map((item, at) => {
+  const members = splitList(list).sort().map((item, at) => {
     const [address = "", id = at + 1] = item.split("=").reverse();
     return { id: Number(id), address };
   });

@@ -4,6 +4,10 @@
  *
  * @module
  */
+import { parseHostPort } from "../codec/kinds/address.ts";
+import { splitList } from "../codec/kinds/list.ts";
+import { PATH, PATH_SLIPS } from "../codec/kinds/path.ts";
+import { describeSlip, SLIPS } from "../codec/kinds/slips.ts";
 import { isWebSocketUrl } from "../util/websocket_url.ts";
 import { usage } from "./exit.ts";
 
@@ -12,18 +16,17 @@ type Form = readonly [has: (text: string) => boolean, expected: string];
 
 const ID: Form = [isId, "a whole number of at least 1"];
 const COUNT: Form = [(text) => /^\d{1,15}$/.test(text), "a whole number"];
-/**
- * Must be non-empty, because an empty path would mean the working directory.
- */
+/** Any text but an empty one, because stored names may have slips. */
 const TEXT: Form = [() => true, "some text"];
+const ANY_PATH: Form = [(text) => PATH.safeParse(text).success, "a path"];
 
 /** Any other placeholder accepts any string, even an empty one. */
 const FORMS: Readonly<Partial<Record<string, Form>>> = {
-  DIR: TEXT,
-  FILE: TEXT,
+  DIR: ANY_PATH,
+  FILE: ANY_PATH,
   GROUP: [(text) => !/^\.\.?$/.test(text), "the number or the name of a group"],
   NAME: TEXT,
-  PATH: TEXT,
+  PATH: ANY_PATH,
   USER: TEXT,
   "URL,…": TEXT,
   ID,
@@ -47,8 +50,8 @@ const FORMS: Readonly<Partial<Record<string, Form>>> = {
   ],
   "[ID=]HOST:PORT,…": [
     (text) =>
-      text.split(",").every(isPeer) ||
-      text.split(",").every((item) => isAssignment(item, isId)),
+      splitList(text).every(isPeer) ||
+      splitList(text).every((item) => isAssignment(item, isId)),
     "HOST:PORT,HOST:PORT,… or ID=HOST:PORT,ID=HOST:PORT,…",
   ],
 };
@@ -72,7 +75,10 @@ export function checkForm(
   if (value === "") throw usage(`Cannot use ${what}: it is empty`);
   const [has, expected] = form;
   if (has(value)) return;
-  throw usage(`Cannot use ${what}: it is "${value}", expected ${expected}`);
+  const slip = describeSlip(value, form === ANY_PATH ? PATH_SLIPS : SLIPS);
+  throw usage(
+    `Cannot use ${what}: it is ${slip ?? `"${value}"`}, expected ${expected}`,
+  );
 }
 
 /** Returns the words in a placeholder such as `tcp|http`. */
@@ -97,8 +103,7 @@ export function isId(text: string): boolean {
 
 /** Returns true for `HOST:PORT`. */
 export function isAddress(text: string): boolean {
-  const port = Number(/^[^\s,=/]+:(\d{1,5})$/.exec(text)?.[1] ?? 0);
-  return port >= 1 && port <= 65_535;
+  return (parseHostPort(text)?.port ?? 0) > 0;
 }
 
 /** Returns true for the address of a member, with any transport. */

@@ -4,6 +4,8 @@
  * @module
  */
 import * as z from "zod/mini";
+import { ADDRESS } from "../codec/kinds/address.ts";
+import { commaList } from "../codec/kinds/list.ts";
 import {
   type LinkConfig,
   resolveLinkOptions,
@@ -107,8 +109,8 @@ const COMMON = {
 const GROUP = z.strictObject(
   {
     ...COMMON,
-    members: z.array(
-      z.string().check(
+    members: commaList(
+      ADDRESS.check(
         z.refine(
           (member) => OBJECT_NAME.test(member) || SOCKET_URL.test(member),
           {

@@ -5,8 +5,13 @@
  * @module
  */
 import * as z from "zod/mini";
+import { withoutSlips } from "../codec/kinds/slips.ts";
 import { TOMBSTONE_GROUP } from "../codec/host_records.ts";
-import { type CallShape, checkOptions } from "../codec/options.ts";
+import {
+  type CallShape,
+  checkOptions,
+  parseOptions,
+} from "../codec/options.ts";
 import type { HostMetrics } from "../contracts/host_metrics.ts";
 import type { ProblemList } from "../contracts/problem_list.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
@@ -88,6 +93,12 @@ export interface HostSeams extends MemberSeams {
   readonly minSessionMs?: number | undefined;
 }
 
+const NEW_CLUSTER = z.object({
+  deployment: withoutSlips(
+    "a plain name, or `join` if a running cluster has this one",
+  ),
+});
+
 const DESTROY_OPTIONS: CallShape<DestroyOptions> = { wholeGroup: z.boolean() };
 
 /** The implementation of `RaftHost`. */
@@ -107,6 +118,8 @@ export class LocalHost implements GroupHost {
   readonly #groups: HostGroups;
   readonly #parts: StartingHost;
   #stopping: Promise<void> | null = null;
+  /** True until a host without data starts its first group. */
+  #isNew = false;
 
   private constructor(
     options: HostSettings,
@@ -178,6 +191,13 @@ export class LocalHost implements GroupHost {
     const engine = host.#engine;
     for (const repair of opened.repairs) {
       engine.events.found({ type: "repaired", repair });
+    }
+    if (opened.groups.length === 0) {
+      host.#isNew = use.workers === undefined;
+      if (opened.path !== undefined) {
+        const line = `${engine.log.subject} starts a new log in ${opened.path}`;
+        engine.log.write("info", "newLog", line);
+      }
     }
     if (use.onlyGroup) host.exemptFromQuota(use.onlyGroup.group);
     if (opened.isDurable === false) {
@@ -321,6 +341,11 @@ export class LocalHost implements GroupHost {
     settings: StartSettings,
     machine: ExtendedMachine<C, R, Q, A, E> | undefined,
   ): Promise<LocalGroup<C, R, Q, A, E>> {
+    // The name of an existing cluster may have a slip, and cannot change.
+    if (this.#isNew && !settings.join) {
+      parseOptions("Cannot start a new cluster", NEW_CLUSTER, this.#options);
+    }
+    this.#isNew = false;
     const afterStop = this.#use.onlyGroup && (() => this.stop());
     const handle = { host: this, deployment: this.deployment, afterStop };
     const start = () =>

@@ -12,12 +12,14 @@ import {
   type Http2Call,
   Http2Connection,
 } from "./http2/connection.ts";
+import { ERROR } from "./http2/frames.ts";
 import { encodeHeaders } from "./http2/hpack.ts";
 import {
   type ByteChannel,
   type DialTarget,
   formatAddress,
   HandshakeError,
+  WRONG_PORT,
 } from "../link/channel.ts";
 import { DuplexChannel, type DuplexTraits } from "../link/duplex_channel.ts";
 import { connectOptions } from "../node/names.ts";
@@ -72,10 +74,11 @@ function openStream(
     // that the link opens a new connection (H128).
     failed: ({ code, message }) => {
       const reason = message || "the server closed it";
+      const advice = code === ERROR.protocol ? `. ${WRONG_PORT}` : "";
       channel.fail(
         code === INADEQUATE_SECURITY
           ? new HandshakeError(message)
-          : new Error(`Cannot use the connection: ${reason}`),
+          : new Error(`Cannot use the connection: ${reason}${advice}`),
       );
       socket.destroy();
     },

@@ -7,6 +7,7 @@ import {
   DialError,
   HandshakeError,
   type RefusalCode,
+  WRONG_PORT,
 } from "../link/channel.ts";
 
 /** Default path for frame streams. */
@@ -48,7 +49,9 @@ export function statusToError(status: number): DialError | HandshakeError {
   const message = `HTTP status ${status}`;
   return isUnavailable(status)
     ? new DialError(message, { refused: false })
-    : new HandshakeError(message);
+    : new HandshakeError(
+      status === 404 ? `${message}. ${WRONG_PORT}` : message,
+    );
 }
 
 /** The HTTP/2 error code for a peer that is refused. */

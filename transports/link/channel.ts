@@ -193,6 +193,10 @@ export class DialError extends Error {
   }
 }
 
+/** The advice for a peer that responds in another protocol. */
+export const WRONG_PORT =
+  "Check that `members` has its Raft port, not its HTTP port, and that it uses the same transport";
+
 /** One of the hosts refuses the connection. The message is only the reason. */
 export class HandshakeError extends Error {
   override readonly name = "HandshakeError";

@@ -14,7 +14,7 @@ import {
   verifyBody,
   verifyHeader,
 } from "../../src/codec/wire.ts";
-import type { ByteChannel } from "./channel.ts";
+import { type ByteChannel, WRONG_PORT } from "./channel.ts";
 
 /** A frame from a channel. */
 export interface Frame {
@@ -61,22 +61,24 @@ const FIRST_PART_BYTES = 64 << 10;
 const UNCOUNTED_CHECKS = 3;
 
 const NOTHING = new Uint8Array(0);
+const HTTP_SERVER = `the peer is an HTTP server. ${WRONG_PORT}`;
+
+/** An HTTP/2 server starts with SETTINGS, which has 6 bytes for each setting. */
+function isSettings(header: Uint8Array): boolean {
+  const start = readLength(header, 0);
+  return start < 1 << 16 && start % (6 << 8) === 4;
+}
 
 /** Names the protocol that a peer's first four bytes belong to, if it is known. */
 function describeProtocol(header: Uint8Array): string | undefined {
   const start = String.fromCharCode(...header.subarray(0, 4));
-  // A TLS client starts with a handshake, and a server rejects us with an alert.
-  if (start.startsWith("\x16\x03")) {
+  // A TLS client starts with a handshake, and a server responds with an alert.
+  if (["\x16\x03", "\x15\x03"].includes(start.slice(0, 2))) {
     return "the peer uses TLS, but this host does not";
   }
-  if (start.startsWith("\x15\x03")) {
-    return "the peer uses TLS, but this host does not. If this is its HTTPS port, use its Raft port in `members`";
-  }
-  if (start === "HTTP") {
-    return "the peer is an HTTP server. Use its Raft port in `members`, not its HTTP port";
-  }
+  if (start === "HTTP" || isSettings(header)) return HTTP_SERVER;
   if (/^(GET |HEAD|POST|PUT |DELE|PATC|OPTI|PRI )/.test(start)) {
-    return "the peer sent an HTTP request to this Raft port. A client needs the HTTP port, and all members need the same transport";
+    return "the peer sent an HTTP request to this Raft port. A client needs the HTTP port";
   }
   return undefined;
 }
@@ -194,10 +196,27 @@ export class FrameReader {
       const length = this.#headerLength + 1;
       // A peer with another protocol may never send a whole header.
       if (length === 4) this.#checkLength();
-      if (length === FRAME_HEADER_BYTES) verifyHeader(this.#header);
+      if (length === FRAME_HEADER_BYTES) this.#checkHeader();
       this.#headerLength = length;
     }
     return true;
+  }
+
+  #checkHeader(): void {
+    try {
+      verifyHeader(this.#header);
+    } catch (error) {
+      const protocol = this.#describeProtocol();
+      if (protocol === undefined) throw error;
+      throw new RaftError("malformedFrame", `Cannot read a frame: ${protocol}`);
+    }
+  }
+
+  /** Only the bytes of a handshake can belong to another protocol. */
+  #describeProtocol(): string | undefined {
+    return this.maxBytes === MAX_HANDSHAKE_BYTES
+      ? describeProtocol(this.#header)
+      : undefined;
   }
 
   #checkLength(): void {
@@ -206,7 +225,7 @@ export class FrameReader {
       throw new RaftError(
         "frameTooLarge",
         `Cannot read a frame: ${
-          describeProtocol(this.#header) ??
+          this.#describeProtocol() ??
             `its length is ${declared} bytes, expected at most ${this.maxBytes}`
         }`,
       );

@@ -4,13 +4,13 @@
  * @module
  */
 import * as z from "zod/mini";
+import { ADDRESS } from "../../src/codec/kinds/address.ts";
 import { cleanValue } from "../../src/codec/kinds/confidential.ts";
 import { SECRETS } from "../../src/codec/kinds/secret.ts";
 import {
   callback,
   type OptionShape,
   parseOptions,
-  text,
   wholeNumber,
   type WithDefaults,
 } from "../../src/codec/options.ts";
@@ -212,7 +212,7 @@ type ParsedOptions =
 
 /** The schemas of {@linkcode LinkOptions}, which each transport extends. */
 export const LINK_OPTIONS: OptionShape<InternalLinkOptions, ParsedOptions> = {
-  listen: z.optional(z.union([text(), z.literal(false)], {
+  listen: z.optional(z.union([ADDRESS, z.literal(false)], {
     error: '"host:port" or false',
   })),
   maxFrameBytes: z._default(

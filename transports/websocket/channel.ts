@@ -291,5 +291,8 @@ function toDialError(event: object): Error {
     );
   }
   const refused = isObject(error) && error.code === "ECONNREFUSED";
-  return new DialError(reason, { refused });
+  const advice = / 404\b|invalid HTTP|Parse Error/.test(reason)
+    ? ". Check the port and the path in `members`: the peer accepts no WebSockets there"
+    : "";
+  return new DialError(reason + advice, { refused });
 }

@@ -9,11 +9,15 @@ import type { DnsMembers, MemberAddress } from "@balsa/raft";
 import type * as z from "zod";
 import {
   type ExitError,
+  formatHostPort,
+  hasWildcardHost,
+  type HostPort,
   isWebSocketUrl,
+  resolveDataPath,
   usage,
   variableName,
 } from "../internal.ts";
-import { formatHostPort, type HostPort, isWildcard } from "../util/address.ts";
+import { messageOf } from "../util/errors.ts";
 import { REACHABLE } from "./forms.ts";
 import {
   type CREDENTIAL_FILES,
@@ -68,13 +72,16 @@ export function readServeConfig(sources: ConfigSources): ServeConfig {
     http = { host: "127.0.0.1", port: 8000 + (id ?? 1) },
     timeout = Math.max(5_000, 3 * settings["election-timeout"]),
   } = settings;
+  checkData(data);
   const topology = id === undefined
     ? topologyByAddress(settings)
     : topologyById(settings, id);
   const isComplete = topology.raft !== undefined &&
     (id !== undefined || hasMembers(topology.members));
   if (!isComplete && !existsSync(data)) throw lacksAddress(topology);
-  if (settings.advertise === undefined && isWildcard(http)) {
+  if (
+    settings.advertise === undefined && hasWildcardHost(formatHostPort(http))
+  ) {
     throw usage(
       `Cannot use --http ${
         formatHostPort(http)
@@ -82,6 +89,14 @@ export function readServeConfig(sources: ConfigSources): ServeConfig {
     );
   }
   return { ...settings, ...topology, data, http, timeout };
+}
+
+function checkData(data: string): void {
+  try {
+    resolveDataPath("Cannot use --data: it", data);
+  } catch (error) {
+    throw usage(messageOf(error));
+  }
 }
 
 function checkCombinations(settings: Given): void {

@@ -4,10 +4,17 @@
  *
  * @module
  */
-import type { MemberAddress } from "@balsa/raft";
+import { type MemberAddress, splitList } from "@balsa/raft";
 import * as z from "zod";
-import { isWebSocketUrl, parseTime } from "../internal.ts";
-import { formatHostPort, isWildcard, parseHostPort } from "../util/address.ts";
+import {
+  ADDRESS,
+  formatHostPort,
+  hasWildcardHost,
+  isWebSocketUrl,
+  parseHostPort,
+  parseTime,
+  PATH,
+} from "../internal.ts";
 
 /** How the help and error messages describe a value format. */
 export interface Form {
@@ -39,7 +46,7 @@ function form<T extends z.ZodType>(schema: T, names: Form): T {
 /** A comma-separated list. */
 function list<T>(item: z.ZodType<T>): z.ZodType<T[]> {
   return z.union([z.int(), z.string().max(1 << 16)])
-    .transform((text): unknown => `${text}`.split(",")).pipe(z.array(item));
+    .transform((text): unknown => splitList(`${text}`)).pipe(z.array(item));
 }
 
 /** A flag without a value, which is off by default. */
@@ -110,12 +117,13 @@ export function time(least: string, most?: string): z.ZodType<number> {
   });
 }
 
-export const file = form(z.string().min(1).max(4096), {
+export const file = form(z.string().max(4096).pipe(PATH), {
   value: "FILE",
   expected: "the path of a file",
 });
 
-export const directory = form(z.string().min(1).max(4096), {
+/** `readServeConfig` refuses slips, and says where they have left data. */
+export const directory = form(z.string().max(4096), {
   value: "DIR",
   expected: "a directory",
 });
@@ -146,7 +154,7 @@ export const memberIds = form(list(count(1)), {
 
 /** An address to listen on. Port 0 selects a free port. */
 export const hostPort = form(
-  z.string().transform(parseHostPort)
+  z.string().pipe(ADDRESS).transform(parseHostPort)
     .pipe(z.object({ host: z.string(), port: z.int() })),
   { value: "HOST:PORT", expected: "HOST:PORT" },
 );
@@ -161,7 +169,9 @@ export const fixedAddress = form(withPort.transform(formatHostPort), {
 
 /** Normalized, because members compare addresses as strings. */
 export const reachableAddress = form(
-  withPort.refine((address) => !isWildcard(address)).transform(formatHostPort)
+  withPort.transform(formatHostPort).refine((address) =>
+    !hasWildcardHost(address)
+  )
     .refine((address) => URL.canParse(`http://${address}`)),
   { value: "HOST:PORT", expected: REACHABLE },
 );
@@ -170,7 +180,7 @@ export const reachableAddress = form(
 export const raftAddress = form(
   z.union([
     reachableAddress,
-    z.string().regex(/^[^,=]{1,255}$/).refine(isWebSocketUrl),
+    z.string().trim().regex(/^[^,=]{1,255}$/).refine(isWebSocketUrl),
   ]),
   { value: "HOST:PORT", expected: `${REACHABLE}${OR_URL}` },
 );

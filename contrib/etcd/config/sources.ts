@@ -6,8 +6,15 @@
  * @module
  */
 import { readFileSync } from "node:fs";
+import { resolve } from "node:path";
 import type * as z from "zod";
-import { type FlagSpec, usage, variableName } from "../internal.ts";
+import {
+  decodeText,
+  describeSlip,
+  type FlagSpec,
+  usage,
+  variableName,
+} from "../internal.ts";
 import { messageOf } from "../util/errors.ts";
 import { type Form, FORMS } from "./forms.ts";
 
@@ -65,7 +72,16 @@ export function readSettings<T extends Settings>(
     if (flags.has(name)) return [flags.get(name), ""];
     const variable = variableName(name);
     // Empty variables count as unset, because shells and containers often
-    // create them.
+    // create them. But the default directory would hide a missing volume.
+    if (name === "data" && env[variable] === "") {
+      throw usage(
+        `Cannot use ${variable}: it is empty. Earlier starts have used ${
+          file.has(name)
+            ? `the directory in ${path}`
+            : `the default directory in ${JSON.stringify(resolve("etcd-data"))}`
+        }: to keep using it, unset the variable`,
+      );
+    }
     if (env[variable]) return [env[variable], ` from ${variable}`];
     return [file.get(name), ` from ${path}`];
   };
@@ -73,13 +89,15 @@ export function readSettings<T extends Settings>(
     .filter(([, value]) => value !== undefined);
   const { data, error, success } = schema.safeParse(Object.fromEntries(values));
   if (success) return data;
-  const name = String(error.issues[0]?.path[0]);
+  const [issue] = error.issues;
+  const name = String(issue?.path[0]);
   const [value, from] = find(name);
   const flag = toFlags(schema).find((flag) => flag.name === name);
+  const slip = typeof value === "string" && value && describeSlip(value);
+  const found = issue?.code === "custom" && issue.params?.found ||
+    `is ${slip || JSON.stringify(value)}`;
   throw usage(
-    `Cannot use --${name}${from}: it is ${
-      JSON.stringify(value)
-    }, expected ${flag?.expected}`,
+    `Cannot use --${name}${from}: it ${found}, expected ${flag?.expected}`,
   );
 }
 
@@ -100,7 +118,7 @@ export function unknownVariables(
 
 function readConfigFile(path: string): ReadonlyMap<string, unknown> {
   try {
-    const parsed: unknown = JSON.parse(readFileSync(path, "utf8"));
+    const parsed: unknown = JSON.parse(decodeText(readFileSync(path), "it"));
     const isObject = typeof parsed === "object" && parsed !== null &&
       !Array.isArray(parsed);
     if (isObject) return new Map(Object.entries(parsed));

@@ -6,11 +6,11 @@
 import {
   checkTlsCredentials,
   parseCertificates,
+  parseHostPort,
   type TlsProblem,
 } from "../internal.ts";
 import type { ServeConfig } from "../config/config.ts";
 import type { ServerCertificate } from "../http/tls.ts";
-import { parseHostPort } from "../util/address.ts";
 import { messageOf } from "../util/errors.ts";
 
 /** A refused certificate is checked this often, because it may become valid. */

@@ -7,8 +7,13 @@ import type { KvMachine } from "@balsa/raft/machines/kv";
 import type { ServeConfig } from "../config/config.ts";
 import { EtcdServer } from "../etcd/server.ts";
 import type { KvGroup } from "../etcd/store.ts";
-import { EXIT, ExitError, hasAccess, Throttle } from "../internal.ts";
-import { formatHostPort } from "../util/address.ts";
+import {
+  EXIT,
+  ExitError,
+  formatHostPort,
+  hasAccess,
+  Throttle,
+} from "../internal.ts";
 import { messageOf } from "../util/errors.ts";
 import { NO_ADMIN_TOKEN } from "./admin.ts";
 import type { Credentials } from "./credentials.ts";

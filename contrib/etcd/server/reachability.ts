@@ -4,13 +4,14 @@
  * @module
  */
 import { lookup } from "node:dns/promises";
-import { isExposed, usage } from "../internal.ts";
-import type { ServeConfig } from "../config/config.ts";
 import {
   formatHostPort,
   type HostPort,
+  isExposed,
   parseHostPort,
-} from "../util/address.ts";
+  usage,
+} from "../internal.ts";
+import type { ServeConfig } from "../config/config.ts";
 import type { Credentials } from "./credentials.ts";
 
 /** Returns the names that a port's clients may send in the `Host` header. */

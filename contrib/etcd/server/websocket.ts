@@ -14,8 +14,7 @@ import {
 // @ts-types="@types/ws"
 import { WebSocket, WebSocketServer } from "ws";
 import type { UpgradeHandler } from "../http/upgrades.ts";
-import { dropExpired, httpsOptions } from "../internal.ts";
-import { formatHostPort } from "../util/address.ts";
+import { dropExpired, formatHostPort, httpsOptions } from "../internal.ts";
 
 const SOCKET_OPTIONS = {
   maxPayload: MAX_MESSAGE_BYTES,

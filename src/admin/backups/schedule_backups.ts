@@ -7,6 +7,7 @@
  * @module
  */
 import * as z from "zod/mini";
+import { PATH } from "../../codec/kinds/path.ts";
 import { isCatalog } from "../../catalog/host_catalog.ts";
 import type { Catalog } from "../../catalog/types.ts";
 import {
@@ -14,7 +15,6 @@ import {
   callback,
   type OptionShape,
   parseOptions,
-  text,
   wholeNumber,
   withMethods,
 } from "../../codec/options.ts";
@@ -74,7 +74,7 @@ const ACTION = "Cannot schedule backups";
 const OPTIONS = z.strictObject(
   {
     to: z.union([
-      text(),
+      PATH,
       withMethods<BackupStore>("write", "list", "delete"),
       callback<BackupStore["write"]>(),
     ], {

@@ -4,15 +4,17 @@
  * @module
  */
 import type * as z from "zod/mini";
-import { SLIPS, withoutSlips } from "./slips.ts";
+import { type Slip, SLIPS, withoutSlips } from "./slips.ts";
+
+export const PATH_SLIPS: readonly Slip[] = [
+  ...SLIPS,
+  // A program may have appended a file name.
+  [/^["'“‘].*["'”’][/\\]/, "includes its quotes"],
+  [/^~([\w-]*[/\\]|$)/, "starts with a ~ that no shell has expanded"],
+];
 
 /**
  * Refuses a slip and never cleans it: the file system accepts all of them, so
  * the data may be at the path as it was given.
  */
-export const PATH: z.ZodMiniString<string> = withoutSlips("a path", [
-  ...SLIPS,
-  // A program may have appended a file name.
-  [/^["'“‘].*["'”’][/\\]/, "includes its quotes"],
-  [/^~([\w-]*[/\\]|$)/, "starts with a ~ that no shell has expanded"],
-]);
+export const PATH: z.ZodMiniString<string> = withoutSlips("a path", PATH_SLIPS);

@@ -4,8 +4,7 @@
  * @module
  */
 import fs from "node:fs";
-import { dirname, join } from "node:path";
-import { resolveDataPath } from "../../../storage/node/data_path.ts";
+import { dirname, join, resolve } from "node:path";
 import {
   nodeFileSystem,
   removePath,
@@ -56,7 +55,7 @@ export class BackupDirectory {
   readonly #path: string;
 
   constructor(path: string) {
-    this.#path = resolveDataPath("Cannot store backups: the directory", path);
+    this.#path = resolve(path);
   }
 
   async list(): Promise<string[]> {

@@ -24,15 +24,16 @@ const ORDER: readonly string[] = [
 
 /** Remove names from this list when you can, but do not add any. */
 const PRIVATE_NAMES = `
-  AccessTokens ByteBuffer CREDENTIAL_FILES CallHandler CliExitCode CommandIo ConnectionLimits
-  Connections ERROR EXIT ExitError FlagSpec Headers Http2Call Http2Connection
-  PeerTrust Program ReloadedFiles SOCKET_OPTIONS STALLED_MS Slab SortRange
-  Throttle TlsProblem allowKeepAlive checkTlsCredentials contains
-  createHttpServer dropExpired encodeHeaders exitCodeOf hasAccess hashBytes
-  hashText httpsOptions isExposed isHealthCheck isWebSocketUrl
-  onStopRequest openProcessIo parseCertificates
-  parseTime prepareProcess runListener runProgram
-  scheduler toSortKey toSortRange trustOptions usage variableName
+  ADDRESS AccessTokens ByteBuffer CREDENTIAL_FILES CallHandler CliExitCode
+  CommandIo ConnectionLimits Connections ERROR EXIT ExitError FlagSpec Headers
+  HostPort Http2Call Http2Connection PATH PeerTrust Program ReloadedFiles
+  SOCKET_OPTIONS STALLED_MS Slab SortRange Throttle TlsProblem allowKeepAlive
+  checkTlsCredentials contains createHttpServer decodeText describeSlip
+  dropExpired encodeHeaders exitCodeOf formatHostPort hasAccess hasWildcardHost
+  hashBytes hashText httpsOptions isExposed isHealthCheck isWebSocketUrl
+  onStopRequest openProcessIo parseCertificates parseHostPort parseTime
+  prepareProcess resolveDataPath runListener runProgram scheduler toSortKey
+  toSortRange trustOptions usage variableName
 `.trim().split(/\s+/);
 
 function isSource(path: string): boolean {

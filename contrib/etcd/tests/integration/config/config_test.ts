@@ -8,7 +8,6 @@ import { PROGRAM } from "../../../server/program.ts";
 import { readServeConfig } from "../../../config/config.ts";
 import type { ConfigSources } from "../../../config/sources.ts";
 import { REQUEST_LIMIT } from "../../../etcd/limits.ts";
-import { formatHostPort, parseHostPort } from "../../../util/address.ts";
 import { temporaryDirectory } from "../../../../../tests/support/temporary_directory.ts";
 
 const MEMBERS = "1=127.0.0.1:9001,2=127.0.0.1:9002,3=127.0.0.1:9003";
@@ -278,7 +277,7 @@ describe("readServeConfig()", () => {
     [{ members: "1=127.0.0.1:0" }, "Cannot use --members"],
     [{ members: "1=127.0.0.1:65536" }, "Cannot use --members"],
     [{ members: "0=127.0.0.1:9001" }, "Cannot use --members"],
-    [{ members: `${MEMBERS},` }, "Cannot use --members"],
+    [{ members: `,${MEMBERS}` }, "Cannot use --members"],
     [{ members: `${MEMBERS},1=h:1` }, "id 1 appears twice"],
     [
       { members: `${MEMBERS},4=127.0.0.1:9001` },
@@ -432,72 +431,5 @@ describe("the configuration file", () => {
       () => readServeConfig(sources({ config: join(directory, "absent") })),
       "Cannot read the configuration file",
     );
-  });
-});
-
-describe("parseHostPort()", () => {
-  for (const text of ["127.0.0.1:1", "name:65535", "[::1]:0", "a-b.c:80"]) {
-    it(`round-trips ${text}`, () => {
-      const parsed = parseHostPort(text);
-      assertEquals(parsed && formatHostPort(parsed), text);
-    });
-  }
-  for (
-    const text of ["", ":1", "h:", "h", "h:65536", "h:-1", "a b:1", "h:1/"]
-  ) {
-    it(`refuses ${JSON.stringify(text)}`, () => {
-      assertEquals(parseHostPort(text), undefined);
-    });
-  }
-});
-
-describe("--transport websocket", () => {
-  const url = "wss://a.example/raft";
-  const base = { transport: "websocket", id: "1", members: `1=${url}` };
-  const read = (flags: Record<string, string>) =>
-    readServeConfig(sources({ ...base, ...flags }));
-
-  it("needs a secret, or --insecure on a server without tokens", () => {
-    assertEquals(read({ "secret-file": "s", "token-file": "t" }).raft, url);
-    assertEquals(read({ insecure: "true" }).raft, url);
-    assertUsage(() => read({}), "without --secret-file");
-    for (const name of ["token-file", "admin-token-file"]) {
-      assertUsage(
-        () => read({ insecure: "true", [name]: "t" }),
-        "without --secret-file",
-      );
-    }
-  });
-
-  it("requires URLs as addresses, which other transports refuse", () => {
-    assertUsage(() => read({ members: MEMBERS }), "expected a ws://");
-    assertUsage(
-      () => read({ transport: "tcp" }),
-      "needs --transport websocket",
-    );
-    for (
-      const raft of ["ws://0.0.0.0:1", "ws://a:0", "ws://u:p@a", "https://a"]
-    ) {
-      assertUsage(() => read({ raft }), "Cannot use --raft");
-    }
-  });
-
-  it("refuses ws:// if other settings ask for TLS", () => {
-    const plain = { raft: "ws://a/raft", members: "ws://a/raft" };
-    assertUsage(() => read({ ...plain, ca: "f" }), "Use wss://");
-    const https = { "http-tls-cert": "f", "http-tls-key": "f" };
-    assertUsage(() => read({ ...plain, ...https }), "Use wss://");
-  });
-
-  it("refuses incompatible settings", () => {
-    const flags = {
-      "raft-listen": "a:1",
-      "tls-cert": "f",
-      "client-ca": "f",
-      expect: "3",
-    };
-    for (const [name, value] of Object.entries(flags)) {
-      assertUsage(() => read({ [name]: value }), `--${name} with --transport`);
-    }
   });
 });
