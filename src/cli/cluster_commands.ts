@@ -7,7 +7,11 @@
 import * as z from "zod";
 import { messageOf } from "../contracts/errors.ts";
 import { formatBytes } from "../util/format_bytes.ts";
-import { NUMBER_PREFIX } from "../util/group_selector.ts";
+import {
+  labelGroup,
+  nameGroup,
+  NUMBER_PREFIX,
+} from "../util/group_selector.ts";
 import { parseOrNull } from "../util/parse_json.ts";
 import { formatCommand } from "../util/quote_words.ts";
 import { sleep } from "../util/timers.ts";
@@ -233,7 +237,7 @@ export const formatGroups: Describe = formatter(
     ...formatTable([
       ["GROUP", "LEADER", "MEMBERS", "SIZE", "WRITES/S", "PROBLEMS"],
       ...groups.map((group) => [
-        group.selector,
+        labelGroup(group.selector),
         `${group.leader ?? (group.members.length > 0 ? "none" : "-")}`,
         group.members.join(", ") || "-",
         group.bytes === null ? "-" : formatBytes(group.bytes),
@@ -257,10 +261,12 @@ function summarizeGroups(groups: readonly GroupBody[]): string[] {
   ) =>
     groups.filter((group) => measure(group) > 0)
       .sort((a, b) => measure(b) - measure(a)).slice(0, TOP_GROUPS)
-      .map((group) => `${group.selector} (${format(measure(group))})`)
+      .map((group) =>
+        `${labelGroup(group.selector)} (${format(measure(group))})`
+      )
       .join(", ") || "none";
   const withProblems = groups.filter(({ problems }) => problems.length > 0)
-    .map(({ selector }) => selector);
+    .map(({ selector }) => labelGroup(selector));
   const { length: more } = withProblems.splice(TOP_GROUPS);
   if (more > 0) withProblems.push(`and ${more} more`);
   return formatTable([
@@ -490,7 +496,7 @@ export async function purge(call: Invocation): Promise<CliExitCode> {
   call.print(
     { groups: purged.sort((a, b) => a.group - b.group) },
     purged.map(({ members, selector }) =>
-      `purged group ${selector} on members ${members.join(", ")}`
+      `purged ${nameGroup(selector)} on members ${members.join(", ")}`
     ),
   );
   return EXIT.ok;

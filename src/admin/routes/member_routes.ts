@@ -45,7 +45,7 @@ import {
   type StatusBody,
   statusSchema,
 } from "../schemas.ts";
-import { NUMBER } from "../../util/group_selector.ts";
+import { nameGroup, NUMBER } from "../../util/group_selector.ts";
 import { formatCommand } from "../../util/quote_words.ts";
 
 /** Maximum number of groups that an explanation names. */
@@ -338,14 +338,14 @@ function checkReady(
   const [behind] = needsAll ? view.unready() : [];
   if (behind !== undefined) {
     const name = view.nameOf(behind.group);
-    const message = `Cannot serve group ${name}: it is not ready`;
+    const message = `Cannot serve ${nameGroup(name)}: it is not ready`;
     throw new HttpError(503, "notReady", message);
   }
   if (isWitness(member)) throw refuse("witness", "a witness keeps no data");
   const unjoined = group === view.first ? view.unjoined() : undefined;
   if (unjoined !== undefined) {
     const name = view.nameOf(unjoined);
-    throw refuse("notReady", `this host has not joined group ${name} yet`);
+    throw refuse("notReady", `this host has not joined ${nameGroup(name)} yet`);
   }
 }
 
@@ -398,7 +398,9 @@ async function explainSurvey(
         group !== view.first ||
         / on members? /.test(text) && !text.endsWith(here)
       );
-      return shown.length === 0 ? [] : `group ${selector}: ${shown.join("; ")}`;
+      return shown.length === 0
+        ? []
+        : `${nameGroup(selector)}: ${shown.join("; ")}`;
     });
   if (lines.length === 0) return [];
   const { length } = lines.splice(MAX_EXPLAINED);

@@ -13,6 +13,7 @@ import {
 import type { StopReason } from "../../contracts/status.ts";
 import type { Removal } from "../../core/state/removal.ts";
 import type { GroupId, MemberId } from "../../core/types.ts";
+import { nameGroup } from "../../util/group_selector.ts";
 import { isWorkerd } from "../../util/runtime.ts";
 import { formatCommand } from "../../util/quote_words.ts";
 
@@ -63,7 +64,11 @@ export function removalReason(
   return {
     code: reason,
     message: reason === "removed"
-      ? `It was removed from group ${group} by version ${version} of the configuration${advice}`
-      : `Group ${group} knows this member by another data directory: this one is missing votes or entries that the member has acknowledged. Remove the member and add it under a new id, or bring the old directory back. If no quorum is left, create a new cluster from the directory with the newest data`,
+      ? `It was removed from ${
+        nameGroup(group)
+      } by version ${version} of the configuration${advice}`
+      : `${
+        nameGroup(group).replace(/^./, (first) => first.toUpperCase())
+      } knows this member by another data directory: this one is missing votes or entries that the member has acknowledged. Remove the member and add it under a new id, or bring the old directory back. If no quorum is left, create a new cluster from the directory with the newest data`,
   };
 }

@@ -99,7 +99,7 @@ for (const [name, newStorage] of Object.entries(STORAGES)) {
         const { code, err, out } = await run("purge");
         assertEquals(code, 0, err);
         assertEquals(out.split("\n"), [
-          "purged group number:1 on members 1, 2, 3",
+          "purged the first group on members 1, 2, 3",
           "purged group shop on members 1, 2, 3",
         ]);
         assertEquals(filesWith(root, "secret"), []);

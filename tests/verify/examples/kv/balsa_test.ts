@@ -77,7 +77,7 @@ describe("balsa", () => {
     assertMatch(await succeed("status"), /^log size +[\d.]+ (bytes|KiB)$/m);
     assertMatch(
       await succeed("groups"),
-      /^GROUP .*\nnumber:1 +\d +1, 2, 3 .*$/,
+      /^GROUP .*\n\(first group\) +\d +1, 2, 3 .*$/,
     );
     assertMatch(
       await succeed("members"),

@@ -201,7 +201,7 @@ describe("serve without --id", () => {
     await changeMembers({ remove: [2] });
     const { code, err } = await second.end();
     assertEquals(code, 3, err);
-    assertStringIncludes(err, "It was removed from group number:1");
+    assertStringIncludes(err, "It was removed from the first group");
     await wipe(second, 1);
     const empty = serve(1, [0]);
     await empty.line(/was removed from the group/, "err");
