@@ -5,7 +5,7 @@
  *
  * @module
  */
-import { RaftError } from "../../src/contracts/errors.ts";
+import { isRaftError, RaftError } from "../../src/contracts/errors.ts";
 import {
   FRAME_HEADER_BYTES,
   MAX_HANDSHAKE_BYTES,
@@ -194,29 +194,24 @@ export class FrameReader {
       this.#at++;
       this.#header[this.#headerLength] = byte;
       const length = this.#headerLength + 1;
-      // A peer with another protocol may never send a whole header.
-      if (length === 4) this.#checkLength();
-      if (length === FRAME_HEADER_BYTES) this.#checkHeader();
+      this.#checkHeader(length);
       this.#headerLength = length;
     }
     return true;
   }
 
-  #checkHeader(): void {
+  #checkHeader(length: number): void {
     try {
-      verifyHeader(this.#header);
+      // A peer with another protocol may never send a whole header.
+      if (length === 4) this.#checkLength();
+      if (length === FRAME_HEADER_BYTES) verifyHeader(this.#header);
     } catch (error) {
-      const protocol = this.#describeProtocol();
-      if (protocol === undefined) throw error;
-      throw new RaftError("malformedFrame", `Cannot read a frame: ${protocol}`);
+      // Only the bytes of a handshake can belong to another protocol.
+      const protocol = this.maxBytes === MAX_HANDSHAKE_BYTES &&
+        describeProtocol(this.#header);
+      if (!protocol || !isRaftError(error)) throw error;
+      throw new RaftError(error.code, `Cannot read a frame: ${protocol}`);
     }
-  }
-
-  /** Only the bytes of a handshake can belong to another protocol. */
-  #describeProtocol(): string | undefined {
-    return this.maxBytes === MAX_HANDSHAKE_BYTES
-      ? describeProtocol(this.#header)
-      : undefined;
   }
 
   #checkLength(): void {
@@ -224,10 +219,7 @@ export class FrameReader {
     if (declared > this.maxBytes) {
       throw new RaftError(
         "frameTooLarge",
-        `Cannot read a frame: ${
-          this.#describeProtocol() ??
-            `its length is ${declared} bytes, expected at most ${this.maxBytes}`
-        }`,
+        `Cannot read a frame: its length is ${declared} bytes, expected at most ${this.maxBytes}`,
       );
     }
     if (declared < MIN_FRAME_LENGTH) {
