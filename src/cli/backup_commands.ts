@@ -31,6 +31,7 @@ import { REVIVAL_WARNING } from "../recovery/force/force_summary.ts";
 import { ToolError } from "../recovery/tool_error.ts";
 import { describeGroups, type NamedGroup } from "../util/describe_groups.ts";
 import { formatBytes } from "../util/format_bytes.ts";
+import { quoteWords } from "../util/quote_words.ts";
 import type { Invocation } from "./command.ts";
 import { type CliExitCode, EXIT, ExitError, usage } from "./exit.ts";
 import { progressBar, showProgress, withBar } from "./output.ts";
@@ -147,7 +148,9 @@ export async function runGroupRestore(call: Invocation): Promise<CliExitCode> {
         EXIT.failed,
         `${
           messageOf(error)
-        }. The restore may still finish. To retry it safely, use --idempotency-key ${key}`,
+        }. The restore may still finish. To retry it safely, add ${
+          quoteWords([`--idempotency-key=${key}`])
+        }`,
       );
     },
   );
@@ -174,7 +177,11 @@ export async function runGroupMove(call: Invocation): Promise<CliExitCode> {
     const steps = new Set<string>();
     const progress = (step: string) => steps.add(text = step);
     const options = { from, to, cancel, force, lost, progress, signal };
-    const command = { endpoints: destination.endpoints, ...MOVE_FLAG_NAMES };
+    const command = {
+      endpoints: destination.endpoints,
+      toTokenFile: call.toTokenFile,
+      ...MOVE_FLAG_NAMES,
+    };
     return await moveGroupAmong(name, options, command).catch((error) => {
       // If a host has died, continue with another one.
       if (isRaftError(error, "groupMoving") && !signal.aborted) {

@@ -17,7 +17,8 @@ import { messageOf } from "../contracts/errors.ts";
 import { clip } from "../util/clip.ts";
 import { formatBytes } from "../util/format_bytes.ts";
 import { escapeControls } from "../util/log.ts";
-import { quoteWords } from "../util/quote_words.ts";
+import { parseOrNull } from "../util/parse_json.ts";
+import { formatCommandLine, quoteWords } from "../util/quote_words.ts";
 import type { Invocation } from "./command.ts";
 import { type CliExitCode, EXIT, ExitError, usage } from "./exit.ts";
 import { formatTable } from "./output.ts";
@@ -70,14 +71,26 @@ export async function showTimers(call: Invocation): Promise<CliExitCode> {
 }
 
 /** `row set` and `row delete` */
-export function repairRow(call: Invocation): Promise<CliExitCode> {
-  const [table, key = "", value] = call.args;
-  return sendRepair(call, {
-    table,
-    key: parseKey(key),
-    etag: call.required("expect"),
-    value: parseJson(value),
+export async function repairRow(call: Invocation): Promise<CliExitCode> {
+  const [table = "", text = "", json] = call.args;
+  const [etag, value] = [call.required("expect"), parseJson(json)];
+  const key = await findKey(call, table, text);
+  return await sendRepair(call, { table, key, etag, value });
+}
+
+/** Returns the key that `data --key` finds, because 12 may mean 12 or "12". */
+async function findKey(
+  call: Invocation,
+  table: string,
+  text: string,
+): Promise<unknown> {
+  if (typeof (parseOrNull(text) ?? "") === "string") return parseKey(text);
+  const reader = await openReader(call);
+  const page = await reader.page({ table, key: text }).catch((error) => {
+    // The repair has a better message for a wrong table or key.
+    if (!(error instanceof ResponseError) || error.status >= 500) throw error;
   });
+  return page?.rows[0]?.key ?? parseKey(text);
 }
 
 /** `timers retry` and `timers cancel` */
@@ -227,17 +240,16 @@ async function printRow(
   const kept = [...flags].filter(([name]) =>
     !/^(key|limit|prefix)$/.test(name)
   );
-  const target = quoteWords([
-    ...kept.map(([name, value]) => `--${name}=${value}`),
-    `--expect=${row.etag}`,
-    "--", // A negative key would look like a flag.
-    table,
-    escapeControls(JSON.stringify(row.key)),
-  ]);
+  const target = [table, escapeControls(JSON.stringify(row.key))];
+  const format = (command: string, operands: string[]) =>
+    formatCommandLine(command, operands, {
+      ...Object.fromEntries(kept),
+      expect: `${row.etag}`,
+    });
   io.out("");
-  io.out(`To correct its value: balsa row set ${target} JSON`);
+  io.out(`To correct its value: ${format("row set", [...target, "JSON"])}`);
   if (actions.includes("delete")) {
-    io.out(`To delete it:         balsa row delete ${target}`);
+    io.out(`To delete it:         ${format("row delete", target)}`);
   }
   return EXIT.ok;
 }
@@ -272,7 +284,9 @@ function parseKey(text: string): unknown {
   }
 }
 
-function parseJson(text: string | undefined): unknown {
+function parseJson(argument: string | undefined): unknown {
+  // "$(cat file.json)" keeps the file's byte order mark.
+  const text = argument?.trim();
   const change = findChangedNumber(text ?? "");
   if (change !== undefined) throw usage(`Cannot use JSON: ${change}`);
   try {

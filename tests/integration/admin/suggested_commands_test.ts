@@ -1,12 +1,15 @@
 /** Pastes the commands that problems suggest into a shell. */
-import { execFileSync } from "node:child_process";
-import process from "node:process";
 import { describe, it } from "node:test";
-import { assertEquals, assertStringIncludes } from "@std/assert";
+import {
+  assertEquals,
+  assertNotEquals,
+  assertStringIncludes,
+} from "@std/assert";
 import { defineMachine, type GroupOf, Table, type TableKey } from "@balsa/raft";
 import { adminApp } from "@balsa/raft/admin";
 import fc from "fast-check";
 import * as z from "zod";
+import { parseInShell } from "../../support/cli/shell.ts";
 import { scaled } from "../../support/effort.ts";
 import type { Journal } from "../../support/host/machines.ts";
 import { withLoggedWorld } from "../../support/host/world.ts";
@@ -33,14 +36,6 @@ const EXAMPLES: [string, TableKey, number][] = [
   ["t", "null", 7],
   ["t", [Infinity, "1", 1], 7],
 ];
-
-/** Returns the arguments that a shell passes to `balsa`. */
-function parseInShell(command: string): string[] {
-  const script = `balsa() { printf '%s\\0' "$@"; }\n${command}`;
-  const env = { PATH: process.env.PATH, LC_ALL: "C.UTF-8" };
-  return execFileSync("bash", ["-c", script], { encoding: "utf8", env })
-    .split("\0").slice(0, -1);
-}
 
 function define(name: string, key: TableKey, row: z.ZodNumber) {
   return defineMachine({
@@ -88,10 +83,13 @@ function followAdvice(name: string, key: TableKey, group: number) {
           );
           assertStringIncludes(explanation, `balsa ${words}`);
           const command = present(pattern.exec(explanation)?.[1]);
-          assertStringIncludes(log.problems.join(), command);
+          // Only the command line knows the endpoint.
+          const shared = command.replace(" --endpoint=127.0.0.1:1", "");
+          assertNotEquals(shared, command);
+          assertStringIncludes(log.problems.join(), shared);
           assertStringIncludes(
             await world.value(readDashboard(openApp())),
-            command,
+            shared,
           );
           return await paste(command);
         };

@@ -212,10 +212,10 @@ function moveByCli(from: Cluster, to: Cluster, ...flags: string[]) {
 }
 
 /** Runs the last command that a message prints. */
-function followAdvice(to: Cluster, message: string) {
+function followAdvice(message: string) {
   const command = present(message.match(/(?<=`balsa )[^`]+/g)?.at(-1));
   const words = command.replaceAll("'", "").split(" ");
-  return balsa(...words, `--to-token-file=${to.tokenFile}`);
+  return balsa(...words);
 }
 
 const BEFORE = { copy: /\/backup$/, upload: /last=yes/, finish: /\/finish$/ };
@@ -602,7 +602,7 @@ describe("An unfinished move", () => {
         assertEquals(code, 1, `${url} ${flag}`);
         if (url !== dead) {
           assert(!err.includes("--lost"), err);
-          const advised = await followAdvice(west, err);
+          const advised = await followAdvice(err);
           assertMentions(advised.err, "already serves");
         }
         await assertFenced(east);
@@ -644,7 +644,10 @@ describe("An unfinished move", () => {
       const response = Response.json({ error }, { status: 409 });
       intercept(west, /\/admit$/, () => Promise.resolve(response));
       const { err } = await moveByCli(east, west);
-      assertMentions(err, `balsa groups --endpoint=${west.url} `);
+      assertMentions(
+        err,
+        `balsa groups --endpoint=${west.url} --token-file=${west.tokenFile}`,
+      );
     }));
 
   it("is canceled even if the source loses the first cancellation", () =>
@@ -693,7 +696,7 @@ describe("An unfinished move", () => {
       await assertFenced(east);
       await north.catalog.delete(NAME);
       assertMentions(err, "--lost=north");
-      assertEquals((await followAdvice(west, err)).err, "");
+      assertEquals((await followAdvice(err)).err, "");
       await assertHome(east, north);
     }));
 
@@ -807,7 +810,7 @@ describe("An unfinished move", () => {
         const { code, err } = await moveByCli(revived, west);
         assertEquals(code, 1);
         assertMentions(err, "only copy", "--lost=east");
-        assertEquals((await followAdvice(west, err)).err, "");
+        assertEquals((await followAdvice(err)).err, "");
       });
       await assertHome(revived, west);
     }, { realIo: true }));

@@ -18,6 +18,7 @@ import {
   startTestCluster,
 } from "@balsa/raft/testing";
 import { getRequestListener } from "@hono/node-server";
+import fc from "fast-check";
 import type { Hono } from "hono";
 import * as z from "zod";
 import { assertRefused, call } from "../../support/admin/cluster.ts";
@@ -165,6 +166,44 @@ describe("balsa data", () => {
       assertMatch(log.join("\n"), /group shop: .* set state.misc\[7\]: done/);
       assertMatch(log.join("\n"), /delete state.misc\[7\]: refused/);
       assert(!log.join().includes("secret"));
+    }));
+
+  it("finds, sets and deletes a text key that looks like JSON", () =>
+    withGroup(async ({ member, run }) => {
+      const keys = [
+        ...["12345", "-1", "1.10", "1e3", " 5", "12345678901234567890", "007"],
+        ...["true", "null", "[]", '["a",1]', '{"a":1}', '{"$date":1}', "[1"],
+        ...fc.sample(fc.json({ maxDepth: 1 }), { seed: 1, numRuns: 8 })
+          .filter((text) => !text.startsWith('"')),
+      ];
+      // The second round mixes them with keys of other types.
+      for (const others of [[], [7, ["b"]]]) {
+        await member.commands.put(others.map((key) => [key, 0]));
+        for (const key of keys) {
+          await member.commands.put([[key, 0]]);
+          const read = async (flag: string) =>
+            JSON.parse(await run("data", "misc", `--${flag}=${key}`, "--json"));
+          const repair = async (action: string, ...value: string[]) => {
+            const expect = `--expect=${(await read("key")).etag}`;
+            const output = await run(
+              "row",
+              action,
+              "misc",
+              key,
+              ...value,
+              expect,
+            );
+            assertMatch(output, /^committed/);
+          };
+          await repair("set", "\ufeff[\r\n1]\r");
+          // The prefix [] selects all tuples.
+          const row = await read(key === "[]" ? "key" : "prefix");
+          assertEquals([row.key, row.value], [key, [1]]);
+          await repair("delete");
+        }
+      }
+      const rest = parseLines(await run("data", "misc", "--json"));
+      assertEquals(rest.map(({ key }) => key), [7, ["b"]]);
     }));
 
   it("takes digits for a string key, unless the table has numeric keys", () =>

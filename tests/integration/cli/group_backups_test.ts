@@ -115,7 +115,7 @@ describe("balsa groups backup and restore", () => {
         "--endpoint",
         address,
       );
-      assertMentions(err, `--idempotency-key ${key}`);
+      assertMentions(err, `--idempotency-key=${key}`);
     });
   });
 
