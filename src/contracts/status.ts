@@ -403,6 +403,11 @@ export type IgnoredReason =
    * only member of its own group.
    */
   | "otherCluster"
+  /**
+   * This member has restarted, and must read more of its log to know whether
+   * the sender belongs to its group.
+   */
+  | "replaying"
   /** The configuration has a different storage id for the sender. */
   | "replacedDisk"
   /**

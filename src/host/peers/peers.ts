@@ -555,7 +555,8 @@ export class Peers {
     if (
       isLeaderMessage(type) && isAlone !== false && !conf.removed.includes(from)
     ) {
-      return "otherCluster";
+      // An entry that was not read yet may have added the sender.
+      return isAlone === null ? "replaying" : "otherCluster";
     }
     // Remember the address even if another member has it. After a disk was
     // replaced, a member with a new id runs at the address of the old member.

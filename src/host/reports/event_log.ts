@@ -72,6 +72,8 @@ export class HostEventLog {
         // The other members need a moment to notice that a member has stopped,
         // and a network may duplicate messages.
         if (reason === "unknownGroup" || reason === "repeated") return;
+        // The leader sends again, and the member can then judge the message.
+        if (reason === "replaying") return;
         const text = `ignored a message from member ${from} of group ${
           this.#host.directory.selectorOf(group)
         } at ${address}: ${reason}`;
