@@ -71,7 +71,7 @@ const messageMatchers: Readonly<Record<string, readonly string[]>> = {
   "src/sqlite/migrations.ts": ["applyNext", "runScript"],
   "src/sqlite/operator.ts": ["run"],
   "src/sqlite/sql_error.ts": ["withErrcode"],
-  "storage/kv/sqlite.ts": ["purge"],
+  "storage/kv/sqlite.ts": ["explainRefusal"],
   "storage/kv/sqlite_driver.ts": ["primaryCode"],
   // These errors of runtimes have no code, at least on Deno.
   "src/contracts/state_machine.ts": ["isSchemaBug"],

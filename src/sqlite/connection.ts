@@ -6,6 +6,10 @@
  * @module
  */
 import { DatabaseSync, type StatementSync } from "node:sqlite";
+import {
+  NO_TEMP_FOLDER,
+  NO_TEMP_FOLDER_REASON,
+} from "../../storage/common/sqlite_temp.ts";
 import { quoteName } from "../codec/sql_text.ts";
 import { messageOf, RaftError } from "../contracts/errors.ts";
 import { isObject } from "../util/is_object.ts";
@@ -392,6 +396,9 @@ export class Connection {
     if (cause instanceof SqlError) return cause;
     const errcode = isObject(cause) ? cause["errcode"] : undefined;
     if (typeof errcode !== "number") return cause;
+    if (errcode === NO_TEMP_FOLDER) {
+      return new SqlError(errcode, NO_TEMP_FOLDER_REASON);
+    }
     let message = messageOf(cause);
     if (errcode === SQLITE.readOnly) message += ". Use run() for writes";
     if (message.startsWith("cannot VACUUM")) message += ". Use vacuum()";

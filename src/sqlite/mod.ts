@@ -25,6 +25,8 @@
  * @experimental
  * @module
  */
+import { resolve } from "node:path";
+import { DatabaseSync } from "node:sqlite";
 import * as z from "zod/mini";
 import { resolveDataPath } from "../../storage/node/data_path.ts";
 import { PATH } from "../codec/kinds/path.ts";
@@ -33,6 +35,7 @@ import { startMember } from "../member/mod.ts";
 import { runDetached } from "../util/async_context.ts";
 import { systemClock } from "../util/clock.ts";
 import { noop } from "../util/tasks.ts";
+import { ensureTempFolder } from "../../storage/common/sqlite_temp.ts";
 import { Connection } from "./connection.ts";
 import { createDatabase } from "./database.ts";
 import { SqliteMachine } from "./machine.ts";
@@ -121,6 +124,7 @@ export async function openDatabase(
     })
   );
   try {
+    ensureTempFolder(new DatabaseSync(":memory:"), resolve(directory));
     if (importFrom !== undefined) await db.importOnce(importFrom, { signal });
     return db;
   } catch (error) {

@@ -85,6 +85,15 @@ export function isShortage(error: unknown): boolean {
 }
 
 /**
+ * True if a file could not be created for lack of room or permission. The
+ * existing files are as reliable as before.
+ */
+export function isRefusal(error: unknown): boolean {
+  const code = errorCode(error);
+  return isShortage(error) || code === "EACCES" || code === "EPERM";
+}
+
+/**
  * Wraps a file system or engine error in a `RaftError`. Returns a `RaftError`
  * unchanged.
  */

@@ -29,7 +29,7 @@ import {
   BUSY_MS,
   commitOrRollBack,
   HARDEN,
-  primaryCode,
+  isHarmless,
   readOne,
   readRow,
   runtimeDriver,
@@ -198,8 +198,8 @@ export class JournalGuard {
       }
       if (this.#readSalt() !== this.#markedSalt) this.#mark();
     } catch (error) {
-      // The commit is stored, so a full disk only postpones the mark.
-      if (primaryCode(error) !== "FULL") throw error;
+      // The commit is stored, so the next one can set the mark.
+      if (!isHarmless(error)) throw error;
     }
     return this.#needsFullFlush ? syncFile(this.#journalPath) : undefined;
   }

@@ -22,6 +22,11 @@ import type { FileCheck } from "../node/file_guard.ts";
 import type { DirectoryLock } from "../node/lock.ts";
 import { closedError, lockedError } from "./errors.ts";
 import { failed } from "../common/errors.ts";
+import {
+  ensureTempFolder,
+  NO_TEMP_FOLDER,
+  NO_TEMP_FOLDER_REASON,
+} from "../common/sqlite_temp.ts";
 import type { JournalGuard } from "./journal_guard.ts";
 import type {
   KvGuard,
@@ -32,13 +37,16 @@ import type {
   RowRange,
 } from "./ordered_kv.ts";
 import { pageRows } from "./paging.ts";
-import { CREATE_TABLE, SqlTable } from "./sql_table.ts";
+import { CREATE_TABLE, readField, SqlTable } from "./sql_table.ts";
 import {
   BUSY_MS,
   commitOrRollBack,
   damaged,
   guarded,
   HARDEN,
+  IOERR,
+  IOERR_WRITE,
+  isHarmless,
   primaryCode,
   readOne,
   runtimeDriver,
@@ -85,6 +93,8 @@ const SPARE_PAGES = (64 << 20) / PAGE_BYTES;
 /** Maximum number of pages that one step of `shrink` frees. */
 const SHRINK_PAGES = (1 << 20) / PAGE_BYTES;
 
+const IN_USE = "another program is using it. Close that program and try again";
+
 // The locking mode stays NORMAL. EXCLUSIVE would keep the journal's index
 // private to this process. If the process then lost SQLite's file lock, another
 // program could open the database and corrupt it.
@@ -110,6 +120,7 @@ export async function openSqliteKv(
     options,
   );
   const driver = custom ?? runtimeDriver();
+  const { dirname, resolve } = await import("node:path");
   const folder = await import("./database_folder.ts");
   const { JournalGuard, requireJournal } = await import("./journal_guard.ts");
   const { resolveDataPath } = await import("../node/data_path.ts");
@@ -123,6 +134,7 @@ export async function openSqliteKv(
       database = driver(path);
       folder.requireSameFile(path, database);
       setUp(database, path);
+      ensureTempFolder(driver(path), dirname(resolve(path)));
       const problems = folder.folderProblems(path);
       const checkFiles = folder.guardDatabase(path);
       journal = new JournalGuard(path, "sqlite", driver);
@@ -215,6 +227,48 @@ function readCount(
   return Number(readOne(database, `PRAGMA ${pragma}`, pragma));
 }
 
+/** Deno's `exec` stops at the first row, and its errors have no result code. */
+function runToEnd(database: SqliteDatabase, sql: string): void {
+  const statement = database.prepare(sql);
+  try {
+    statement.all();
+  } finally {
+    statement.finalize?.();
+  }
+}
+
+function vacuum(database: SqliteDatabase): void {
+  try {
+    runToEnd(database, "VACUUM");
+  } catch (cause) {
+    // On Node, an I/O error lacks its extended code only while the temporary copy
+    // is built, which is before the database changes.
+    if (readField(cause, "errcode") !== IOERR) throw cause;
+    const message =
+      "its temporary copy has an I/O error. Set SQLITE_TMPDIR to a writable folder";
+    throw Object.assign(new Error(message, { cause }), {
+      errcode: IOERR_WRITE,
+    });
+  }
+}
+
+/**
+ * Returns why a purge has failed, or `undefined` if the error is to be thrown as
+ * it is: the disk is full, or the rows are in doubt.
+ */
+function explainRefusal(error: unknown): string | undefined {
+  const code = primaryCode(error);
+  if (messageOf(error).includes("too many attached")) {
+    return "on Deno, VACUUM needs unrestricted permissions (-A)";
+  }
+  if (code === "FULL" || !isHarmless(error)) return undefined;
+  if (code === "BUSY") return IN_USE;
+  const number = readField(error, "errcode") ?? readField(error, "errno");
+  return number === NO_TEMP_FOLDER
+    ? NO_TEMP_FOLDER_REASON
+    : `SQLite cannot rewrite it: ${messageOf(error)}`;
+}
+
 class SqliteKv implements OrderedKv {
   readonly name: string;
   readonly path: string;
@@ -293,32 +347,31 @@ class SqliteKv implements OrderedKv {
   async shrink(): Promise<boolean> {
     this.#requireOpen();
     this.#lock.confirm();
-    const database = this.#database;
     return guarded(this.name, () => {
-      if (!this.#isShrinking && !isMostlyFree(database)) return false;
-      // Check before the checkpoint. If the database file was replaced, the
-      // journal may hold the only copy of recent writes.
-      this.#confirmFiles();
-      // The checkpoint removes the pages that the previous step freed from the
-      // file. It also lets this step overwrite the journal from its start, so
-      // the step works on a full disk.
-      database.exec("PRAGMA wal_checkpoint(RESTART)");
-      const free = readCount(database, "freelist_count");
-      // The statement yields a row per page, and Deno's `exec` stops at the first.
-      const sql = `PRAGMA incremental_vacuum(${SHRINK_PAGES})`;
-      const statement = database.prepare(sql);
       try {
-        statement.all();
+        return this.#shrinkStep();
       } catch (error) {
-        // Another program is writing. The next sweep tries again.
-        if (primaryCode(error) === "BUSY") return false;
+        // The next sweep tries again.
+        if (isHarmless(error)) return false;
         throw error;
-      } finally {
-        statement.finalize?.();
       }
-      this.#isShrinking = readCount(database, "freelist_count") < free;
-      return this.#isShrinking;
     });
+  }
+
+  #shrinkStep(): boolean {
+    const database = this.#database;
+    if (!this.#isShrinking && !isMostlyFree(database)) return false;
+    // Check before the checkpoint. If the database file was replaced, the
+    // journal may hold the only copy of recent writes.
+    this.#confirmFiles();
+    // The checkpoint removes the pages that the previous step freed from the
+    // file. It also lets this step overwrite the journal from its start, so
+    // the step works on a full disk.
+    runToEnd(database, "PRAGMA wal_checkpoint(RESTART)");
+    const free = readCount(database, "freelist_count");
+    runToEnd(database, `PRAGMA incremental_vacuum(${SHRINK_PAGES})`);
+    this.#isShrinking = readCount(database, "freelist_count") < free;
+    return this.#isShrinking;
   }
 
   /** Rewrites the file, because even `secure_delete` leaves copies of moved rows. */
@@ -326,27 +379,23 @@ class SqliteKv implements OrderedKv {
   async purge(): Promise<void> {
     this.#requireOpen();
     this.#lock.confirm();
-    const inUse = () =>
-      new RaftError(
-        "unsupported",
-        `Cannot purge "${this.name}": another program is using it. Close that program and try again`,
-      );
-    guarded(this.name, () => {
+    const refusal = guarded(this.name, () => {
       try {
-        this.#database.exec("VACUUM");
+        vacuum(this.#database);
+        // Check before the checkpoint. If the database file was replaced, the
+        // journal may hold the only copy of recent writes.
+        this.#confirmFiles();
+        return emptyJournal(this.#database) ? undefined : { reason: IN_USE };
       } catch (cause) {
-        if (primaryCode(cause) === "BUSY") throw inUse();
-        if (!messageOf(cause).includes("too many attached")) throw cause;
-        const message =
-          `Cannot purge "${this.name}": on Deno, VACUUM needs unrestricted permissions (-A)`;
-        throw new RaftError("unsupported", message, { cause });
+        const reason = explainRefusal(cause);
+        if (reason === undefined) throw cause;
+        return { reason, cause };
       }
-      // Check before the checkpoint. If the database file was replaced, the
-      // journal may hold the only copy of recent writes.
-      this.#confirmFiles();
-      if (!emptyJournal(this.#database)) throw inUse();
     });
     this.#confirmFiles();
+    if (refusal === undefined) return;
+    const message = `Cannot purge "${this.name}": ${refusal.reason}`;
+    throw new RaftError("unsupported", message, { cause: refusal.cause });
   }
 
   async close(): Promise<void> {

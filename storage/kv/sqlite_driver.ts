@@ -6,6 +6,7 @@
 import { RaftError } from "../../src/contracts/errors.ts";
 import { builtinModule } from "../../src/util/runtime.ts";
 import { failed } from "../common/errors.ts";
+import { NO_TEMP_FOLDER } from "../common/sqlite_temp.ts";
 import { fullError, lockedError } from "./errors.ts";
 import { readField, type SqliteStatement } from "./sql_table.ts";
 
@@ -128,14 +129,18 @@ export function damaged(
   return new RaftError("corrupt", `Cannot read "${path}": ${what}`, options);
 }
 
+export const IOERR = 10;
+export const IOERR_WRITE = 778;
 /** SQLite reports this if it finds no space for the `-shm` file. */
 const IOERR_SHMSIZE = 4874;
 
 const PRIMARY_CODES: ReadonlyMap<number, string> = new Map([
   [5, "BUSY"],
   [6, "LOCKED"],
+  [7, "NOMEM"],
   [11, "CORRUPT"],
   [13, "FULL"],
+  [14, "CANTOPEN"],
   [26, "NOTADB"],
 ]);
 
@@ -158,4 +163,25 @@ const MESSAGES = [
   ["disk image is malformed", "CORRUPT"],
   ["disk is full", "FULL"],
   ["is not a database", "NOTADB"],
+  ["out of memory", "NOMEM"],
+  ["unable to open database file", "CANTOPEN"],
 ] as const;
+
+const HARMLESS_CODES = ["BUSY", "LOCKED", "NOMEM", "FULL", "CANTOPEN"];
+const HARMLESS_IO_ERRORS = [
+  [IOERR_WRITE, "SQLITE_IOERR_WRITE"],
+  [3082, "SQLITE_IOERR_NOMEM"],
+  [NO_TEMP_FOLDER, "SQLITE_IOERR_GETTEMPPATH"],
+].flat();
+
+/**
+ * True if a `VACUUM` or a checkpoint that failed with this error has left the
+ * stored rows intact. SQLite rolls back a failed write, and keeps the journal
+ * until a checkpoint succeeds. A failed read or flush puts them in doubt (H44).
+ */
+export function isHarmless(error: unknown): boolean {
+  return HARMLESS_CODES.includes(primaryCode(error) ?? "") ||
+    ["errcode", "errno", "code"].some((name) =>
+      HARMLESS_IO_ERRORS.some((code) => code === readField(error, name))
+    );
+}

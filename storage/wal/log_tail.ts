@@ -9,7 +9,7 @@ import {
   toShutdownMarker,
   writeShutdownMarker,
 } from "./shutdown_marker.ts";
-import { isShortage } from "../common/errors.ts";
+import { isRefusal } from "../common/errors.ts";
 import { writeFully } from "../node/file_system.ts";
 import {
   FRAME,
@@ -106,8 +106,8 @@ export class LogTail {
   }
 
   /**
-   * Seals the active segment before it is full, unless the disk has no room for the
-   * next one. The segments start over at a small size, because sealing one
+   * Seals the active segment before it is full, unless the next one is
+   * refused. The segments start over at a small size, because sealing one
    * early does not mean that the log is growing.
    */
   async rotateEarly(): Promise<void> {
@@ -119,7 +119,7 @@ export class LogTail {
     try {
       this.#supply.giveBack(await this.#supply.take(previous));
     } catch (error) {
-      if (isShortage(error)) return;
+      if (isRefusal(error)) return;
       throw error;
     }
     await this.#rotate();

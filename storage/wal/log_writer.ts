@@ -195,13 +195,17 @@ export class LogWriter {
   /**
    * Seals the active segment. Callers that wait together share one rotation.
    *
-   * @throws {RaftError} `storageFailed` if the disk is full. The log stays usable.
+   * @throws {RaftError} `storageFailed` if the disk is full or denies access. The
+   * log stays usable.
    */
   async rotate(): Promise<void> {
     const { active } = this.#tail;
     await this.#queue.run(this.#rotate);
     if (this.#tail.active !== active) return;
-    throw failed("purge the log", "there is no room for another segment");
+    throw failed(
+      "purge the log",
+      "there is no room for another segment, or no permission to create it",
+    );
   }
 
   /**

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { isShortage } from "../common/errors.ts";
+import { isRefusal } from "../common/errors.ts";
 import {
   createSegment,
   type LogPlace,
@@ -133,10 +133,10 @@ export class SegmentSupply {
       return spare;
     } catch (error) {
       this.#error = error;
-      // A full disk does no harm yet, because no frame refers to the new
-      // segment. After any other error, the disk is no longer reliable (H44,
-      // H56).
-      if (!isShortage(error)) onFailure(error);
+      // A full disk or a denied access does no harm yet, because no frame refers
+      // to the new segment. After any other error, the disk is no longer
+      // reliable (H44, H56).
+      if (!isRefusal(error)) onFailure(error);
       return undefined;
     }
   }

@@ -138,8 +138,8 @@ export const LOST_FILE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/storage/kv/sqlite_files_test.ts"],
     patches: [{
       find: `this.#confirmFiles();
-      if (!emptyJournal`,
-      replace: `if (!emptyJournal`,
+        return emptyJournal`,
+      replace: `return emptyJournal`,
     }],
   },
   {

@@ -73,17 +73,31 @@ describe("A purge of the write-ahead log", () => {
     await storage.close();
   });
 
-  it("fails alone if the disk has no room for another segment", async () => {
+  for (const code of ["ENOSPC", "EDQUOT", "EMFILE", "EACCES", "EPERM"]) {
+    it(`fails alone if another segment is refused with ${code}`, async () => {
+      const { disk, storage } = await openUsed();
+      disk.onOperation = ({ path, type }) => {
+        if (type !== "write" || !path.endsWith(".tmp")) return;
+        throw Object.assign(new Error("refused"), { code });
+      };
+      await assertRejects(() => storage.purge(1), RaftError, "no room");
+      await storage.write([append(1, [entry(4, "kept")])]);
+      disk.onOperation = () => {};
+      await storage.purge(1);
+      assertEquals(filesWith(disk, "secret"), []);
+      await storage.close();
+    });
+  }
+
+  it("stops the log if the disk cannot flush (H44)", async () => {
     const { disk, storage } = await openUsed();
     disk.onOperation = ({ path, type }) => {
-      if (type !== "write" || !path.endsWith(".tmp")) return;
-      throw Object.assign(new Error("full"), { code: "ENOSPC" });
+      if (type !== "sync" || !path.endsWith(".tmp")) return;
+      throw Object.assign(new Error("broken"), { code: "EIO" });
     };
-    await assertRejects(() => storage.purge(1), RaftError, "no room");
-    await storage.write([append(1, [entry(4, "kept")])]);
-    disk.onOperation = () => {};
-    await storage.purge(1);
-    assertEquals(filesWith(disk, "secret"), []);
+    await assertRejects(() => storage.purge(1), RaftError, "EIO");
+    const write = () => storage.write([append(1, [entry(4, "kept")])]);
+    await assertRejects(write, RaftError, "EIO");
     await storage.close();
   });
 
