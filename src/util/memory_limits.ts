@@ -3,6 +3,10 @@
  *
  * @module
  */
+import { builtinModule, isGranted } from "./runtime.ts";
+
+/** Where a container on cgroup v1 has its own limit. */
+const CGROUP_V1_LIMIT = "/sys/fs/cgroup/memory/memory.limit_in_bytes";
 
 /** In bytes. */
 export interface MemoryLimits {
@@ -35,12 +39,29 @@ export function readMemoryLimits(): MemoryLimits {
   const { process } = globalThis as unknown as Runtime;
   const server = process.getBuiltinModule("node:os").totalmem();
   if (!(server > 0)) throw new Error("The runtime reports no memory");
+  // Without a limit, the result is 0, `undefined` or a huge number.
+  const limit = process.constrainedMemory() || readContainerLimit();
   return {
-    // Without a limit, the result is 0, `undefined` or a huge number.
-    process: Math.min(process.constrainedMemory() || Infinity, server),
+    process: Math.min(limit || Infinity, server),
     // Bun's heap has no fixed limit, and the reported one grows with it.
     heap: process.versions.bun !== undefined
       ? Infinity
       : process.getBuiltinModule("node:v8").getHeapStatistics().heap_size_limit,
   };
+}
+
+/**
+ * Deno looks for a v1 limit under the path that the cgroup has on the server,
+ * which a container does not mount. Reading the file requires all permissions.
+ */
+function readContainerLimit(): number | undefined {
+  if (!isGranted("read")) return undefined;
+  const fs = builtinModule<{
+    readFileSync(path: string, encoding: "utf8"): string;
+  }>("node:fs");
+  try {
+    return Number(fs?.readFileSync(CGROUP_V1_LIMIT, "utf8"));
+  } catch {
+    return undefined;
+  }
 }

@@ -21,3 +21,10 @@ export function builtinModule<Module>(id: string): Module | undefined {
     return undefined;
   }
 }
+
+/** Queries first, so that Deno does not prompt for an optional permission. */
+export function isGranted(name: "env" | "net" | "read" | "run"): boolean {
+  const { permissions } = Reflect.get(globalThis, "Deno") ?? {};
+  return permissions === undefined ||
+    permissions.querySync({ name }).state === "granted";
+}

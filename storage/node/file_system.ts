@@ -19,6 +19,7 @@ import process from "node:process";
 import { errorCode } from "../common/errors.ts";
 import type { Problem } from "../../src/contracts/problems.ts";
 import { type FileCheck, pinFile } from "./file_guard.ts";
+import { createSpaceReader } from "./disk_space.ts";
 import { flushDriveCache, isMacOs } from "./drive_cache.ts";
 import { type DirectoryLock, lockDirectory } from "./lock.ts";
 import { retryWhileHeld } from "./retry.ts";
@@ -109,10 +110,7 @@ export function nodeFileSystem(): WalFileSystem {
     makeDirectory,
     removeDirectory: (path) => fs.rmdirSync(path),
     list: (path) => fs.readdirSync(path),
-    space(path) {
-      const { bavail, blocks, bsize } = fs.statfsSync(path);
-      return { freeBytes: bavail * bsize, totalBytes: blocks * bsize };
-    },
+    space: createSpaceReader(),
     checkPermissions,
     pin: pinFile,
     open: (path, mode) => fs.openSync(path, FLAGS[mode], 0o600),

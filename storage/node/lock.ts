@@ -34,6 +34,7 @@ import fs from "node:fs";
 import os from "node:os";
 import { basename, dirname, join } from "node:path";
 import process from "node:process";
+import { isGranted } from "../../src/util/runtime.ts";
 import { sha256 } from "../../src/codec/checksum.ts";
 import { toHex } from "../../src/util/bytes.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
@@ -494,12 +495,6 @@ function readBootId(): string | undefined {
     if (isShortage(error)) throw error;
     return undefined;
   }
-}
-
-/** Queries first, so that Deno does not prompt for an optional permission. */
-function isGranted(name: "read" | "net"): boolean {
-  return !("Deno" in globalThis) ||
-    Deno.permissions.querySync({ name }).state === "granted";
 }
 
 /** Returns `undefined` on Node and Bun, which have no advisory locks. */

@@ -3,7 +3,6 @@
  *
  * @module
  */
-import { statfsSync } from "node:fs";
 import { setInterval } from "node:timers";
 import { setTimeout as sleep } from "node:timers/promises";
 import {
@@ -129,6 +128,8 @@ export async function serve(
     const message = `Cannot listen on ${where} for HTTP: ${messageOf(error)}`;
     throw new ExitError(EXIT.address, message, error);
   });
+  const { data: directory, id = null, "segment-bytes": segmentBytes } = config;
+  const storage = new MemberStorage({ directory, segmentBytes }, id);
   const ports = [server.connections];
   admin.metrics.add({
     name: "balsa_kv_log_lines_dropped_total",
@@ -145,7 +146,7 @@ export async function serve(
     name: "balsa_kv_disk_free_bytes",
     type: "gauge",
     help: "Free space on the disk of the data directory.",
-    read: () => freeBytes(config.data),
+    read: () => freeBytes(storage),
   }, {
     name: "balsa_kv_http_connections",
     type: "gauge",
@@ -159,8 +160,6 @@ export async function serve(
     read: () => ports.reduce((sum, { evictedCount }) => sum + evictedCount, 0),
   });
   const http = formatHostPort(server.address);
-  const { data: directory, id = null, "segment-bytes": segmentBytes } = config;
-  const storage = new MemberStorage({ directory, segmentBytes }, id);
   const scheme = credentials.http === undefined ? "" : "https://";
   const clientAddress = `${scheme}${config.advertise ?? http}`;
   const host = await startHost(config, {
@@ -268,10 +267,9 @@ export async function serve(
 }
 
 /** Returns `NaN` if the directory does not exist yet. */
-function freeBytes(directory: string): number {
+function freeBytes(storage: MemberStorage): number {
   try {
-    const { bavail, bsize } = statfsSync(directory);
-    return bavail * bsize;
+    return storage.space()?.freeBytes ?? NaN;
   } catch {
     return NaN;
   }
