@@ -9,7 +9,7 @@ import { DatabaseSync, type StatementSync } from "node:sqlite";
 import {
   NO_TEMP_FOLDER,
   NO_TEMP_FOLDER_REASON,
-} from "../../storage/common/sqlite_temp.ts";
+} from "../../storage/node/sqlite_temp.ts";
 import { quoteName } from "../codec/sql_text.ts";
 import { messageOf, RaftError } from "../contracts/errors.ts";
 import { isObject } from "../util/is_object.ts";

@@ -35,7 +35,7 @@ import { startMember } from "../member/mod.ts";
 import { runDetached } from "../util/async_context.ts";
 import { systemClock } from "../util/clock.ts";
 import { noop } from "../util/tasks.ts";
-import { ensureTempFolder } from "../../storage/common/sqlite_temp.ts";
+import { ensureTempFolder } from "../../storage/node/sqlite_temp.ts";
 import { Connection } from "./connection.ts";
 import { createDatabase } from "./database.ts";
 import { SqliteMachine } from "./machine.ts";

@@ -26,7 +26,7 @@ import {
   ensureTempFolder,
   NO_TEMP_FOLDER,
   NO_TEMP_FOLDER_REASON,
-} from "../common/sqlite_temp.ts";
+} from "../node/sqlite_temp.ts";
 import type { JournalGuard } from "./journal_guard.ts";
 import type {
   KvGuard,

@@ -6,7 +6,7 @@
 import { RaftError } from "../../src/contracts/errors.ts";
 import { builtinModule } from "../../src/util/runtime.ts";
 import { failed } from "../common/errors.ts";
-import { NO_TEMP_FOLDER } from "../common/sqlite_temp.ts";
+import { NO_TEMP_FOLDER } from "../node/sqlite_temp.ts";
 import { fullError, lockedError } from "./errors.ts";
 import { readField, type SqliteStatement } from "./sql_table.ts";
 
