@@ -5,9 +5,6 @@
  */
 import { builtinModule, isGranted } from "./runtime.ts";
 
-/** Where a container on cgroup v1 has its own limit. */
-const CGROUP_V1_LIMIT = "/sys/fs/cgroup/memory/memory.limit_in_bytes";
-
 /** In bytes. */
 export interface MemoryLimits {
   /** The container's limit, or else the memory of the server. */
@@ -54,14 +51,16 @@ export function readMemoryLimits(): MemoryLimits {
  * Deno looks for a v1 limit under the path that the cgroup has on the server,
  * which a container does not mount. Reading the file requires all permissions.
  */
-function readContainerLimit(): number | undefined {
-  if (!isGranted("read")) return undefined;
+function readContainerLimit(): number {
+  if (!isGranted("read")) return 0;
   const fs = builtinModule<{
     readFileSync(path: string, encoding: "utf8"): string;
   }>("node:fs");
   try {
-    return Number(fs?.readFileSync(CGROUP_V1_LIMIT, "utf8"));
+    return Number(
+      fs?.readFileSync("/sys/fs/cgroup/memory/memory.limit_in_bytes", "utf8"),
+    );
   } catch {
-    return undefined;
+    return 0;
   }
 }

@@ -24,7 +24,6 @@ export function builtinModule<Module>(id: string): Module | undefined {
 
 /** Queries first, so that Deno does not prompt for an optional permission. */
 export function isGranted(name: "env" | "net" | "read" | "run"): boolean {
-  const { permissions } = Reflect.get(globalThis, "Deno") ?? {};
-  return permissions === undefined ||
-    permissions.querySync({ name }).state === "granted";
+  const deno = Reflect.get(globalThis, "Deno");
+  return !deno || deno.permissions.querySync({ name }).state === "granted";
 }

@@ -70,10 +70,9 @@ export class HostEventLog {
       case "ignored": {
         const { address, from, group, reason } = event;
         // The other members need a moment to notice that a member has stopped,
-        // and a network may duplicate messages.
-        if (reason === "unknownGroup" || reason === "repeated") return;
-        // The leader sends again, and the member can then judge the message.
-        if (reason === "replaying") return;
+        // a network may duplicate messages, and a leader sends again after a
+        // replay.
+        if (["unknownGroup", "repeated", "replaying"].includes(reason)) return;
         const text = `ignored a message from member ${from} of group ${
           this.#host.directory.selectorOf(group)
         } at ${address}: ${reason}`;
