@@ -70,13 +70,14 @@ export type Methods<Call, Options> = {
 };
 
 /** Like {@linkcode Methods}, but each method yields a series of results. */
-export type LiveMethods<Call, Options> = {
-  readonly [Name in keyof Methods<Call, Options>]:
-    Methods<Call, Options>[Name] extends
+export type LiveMethods<Call, Options> = Methods<Call, Options> extends
+  infer All ? {
+    readonly [Name in keyof All]: All[Name] extends
       (...args: infer Args) => Promise<infer Output>
       ? (...args: Args) => AsyncIterable<Output>
       : never;
-};
+  }
+  : never;
 
 interface CalledGroup {
   command(call: unknown, options?: ProposeOptions): Promise<Reply>;
