@@ -18,16 +18,14 @@ import {
   writeFileSync,
 } from "node:fs";
 import { tmpdir } from "node:os";
-import { join, resolve } from "node:path";
+import { basename, join, resolve } from "node:path";
 import process from "node:process";
+import { commonFields } from "./package_json.ts";
 import {
   listPublishedDocuments,
   readEntryPoints,
   VERSION,
 } from "./packages.ts";
-
-/** Keep this in step with `docs/reference/compatibility.md`. */
-export const OLDEST_HONO = "4.13.5";
 
 /** The import of the manifest, from which `balsa` takes its version. */
 const MANIFEST_IMPORT =
@@ -36,20 +34,28 @@ const MANIFEST_IMPORT =
 /** Writes the tarball to a folder, and returns its path. */
 export function buildNpmPackage(target: string): string {
   mkdirSync(target, { recursive: true });
+  return withCompiledPackage((folder) => {
+    copyDocuments(folder);
+    completeManifest(folder);
+    const args = ["pack", "--silent", "--pack-destination", resolve(target)];
+    return join(target, runIn(folder, "npm", args).trim());
+  });
+}
+
+/** Compiles the sources into a folder that exists until `use` returns. */
+export function withCompiledPackage<T>(use: (folder: string) => T): T {
   const work = mkdtempSync(join(tmpdir(), "balsa-npm-"));
   try {
     const packed = join(work, "packed.tgz");
     const flags = ["--allow-dirty", "--no-source-maps", "--output", packed];
     runIn(".", process.execPath, ["pack", ...flags]);
-    runIn(work, "tar", ["-xzf", packed]);
+    // GNU tar would take a Windows drive letter for the name of a host.
+    runIn(work, "tar", ["-xzf", basename(packed)]);
     const folder = join(work, "package");
     inlineVersion(folder);
     repairDeclarations(folder);
     importSharedTypes(folder);
-    copyDocuments(folder);
-    completeManifest(folder, readMetadata());
-    const args = ["pack", "--silent", "--pack-destination", resolve(target)];
-    return join(target, runIn(folder, "npm", args).trim());
+    return use(folder);
   } finally {
     rmSync(work, { recursive: true });
   }
@@ -59,15 +65,10 @@ export function buildNpmPackage(target: string): string {
  * npm needs `repository` to verify the provenance of a package, and to resolve the
  * README's links to the documentation.
  */
-function readMetadata(): object {
+function readRepository(): object | undefined {
   const { GITHUB_REPOSITORY: path, GITHUB_SERVER_URL: server } = process.env;
   const url = `git+${server}/${path}.git`;
-  return {
-    description: "Raft consensus for Deno, Bun and Node",
-    keywords: ["raft", "consensus", "replication", "distributed-systems"],
-    engines: { node: ">=20.20.2" },
-    repository: server && path ? { type: "git", url } : undefined,
-  };
+  return server && path ? { type: "git", url } : undefined;
 }
 
 /** Adds the README, and the files that it and the doc comments refer to. */
@@ -112,29 +113,21 @@ function editFiles(
   }
 }
 
-/**
- * Turns the entry point `./cli` into the command `balsa`. Only that module
- * does something when it is loaded, so all other exports are free of side effects.
- */
-function completeManifest(folder: string, fields: object): void {
+/** Turns the entry point `./cli` into the command `balsa`. */
+function completeManifest(folder: string): void {
   const path = join(folder, "package.json");
   const manifest = JSON.parse(readFileSync(path, "utf8"));
   const { "./cli": { default: script }, ...exports } = manifest.exports;
   const code = readFileSync(join(folder, script), "utf8");
   writeFileSync(join(folder, script), `#!/usr/bin/env node\n${code}`);
   const complete = {
-    ...manifest,
+    ...commonFields(),
+    repository: readRepository(),
     main: exports["."].default,
     types: exports["."].types,
     exports: { ...exports, "./package.json": "./package.json" },
     bin: { balsa: script },
-    sideEffects: false,
-    ...fields,
   };
-  // Share the application's Hono.
-  const { hono } = complete.dependencies;
-  delete complete.dependencies.hono;
-  (complete.peerDependencies ??= {}).hono = `^${OLDEST_HONO} || ${hono}`;
   writeFileSync(path, `${JSON.stringify(complete, null, 2)}\n`);
 }
 

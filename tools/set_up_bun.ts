@@ -9,7 +9,7 @@ import { mkdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import process from "node:process";
 import manifest from "../deno.json" with { type: "json" };
-import { OLDEST_HONO } from "./build_npm.ts";
+import { OLDEST_HONO } from "./package_json.ts";
 import { chooseConfig } from "./choose_config.ts";
 import { bundle, run } from "./programs.ts";
 

@@ -1,8 +1,7 @@
-/** Compiles the programs of the docs with Bun, from the npm package. */
+/** Compiles the programs of the docs with Bun, from the git URL. */
 import { renameSync, rmSync } from "node:fs";
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { buildNpmPackage } from "../../../tools/build_npm.ts";
 import { findBun } from "../../../tools/programs.ts";
 import {
   findCommands,
@@ -10,15 +9,15 @@ import {
   shell,
   testExecutables,
 } from "../../support/e2e/docs/executables.ts";
+import { commitWorkingTree } from "../../support/e2e/docs/install.ts";
 import { writeWorkerProgram } from "../../support/e2e/docs/workers.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
-let tarball: string | undefined;
-
 function run(project: string, commands: string): Promise<string> {
-  tarball ??= buildNpmPackage(temporaryDirectory());
-  const script = commands.replace(/.*build:npm.*/, "echo {} > package.json")
-    .replace(/PATH\S+\.tgz/, tarball)
+  const script = commands
+    // Bun bundles the sources, so the test can skip their compilation.
+    .replace("bun add --trust", "echo {} > package.json\nbun add")
+    .replace("file://PATH", `file://${commitWorkingTree()}`)
     .replace(/^bun /gm, `"${findBun()}" `);
   return shell(project, script);
 }

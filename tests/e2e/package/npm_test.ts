@@ -12,10 +12,12 @@ import { join } from "node:path";
 import { before, describe, it } from "node:test";
 import { gzipSync } from "node:zlib";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
-import { buildNpmPackage, OLDEST_HONO } from "../../../tools/build_npm.ts";
+import { buildNpmPackage } from "../../../tools/build_npm.ts";
+import { OLDEST_HONO } from "../../../tools/package_json.ts";
 import { isExperimental } from "../../../tools/module_doc.ts";
 import { readEntryPoints, VERSION } from "../../../tools/packages.ts";
 import { findBun, findNode24 } from "../../../tools/programs.ts";
+import { counterProject } from "../../support/e2e/docs/install.ts";
 import { TestProcess } from "../../support/e2e/process.ts";
 import { freeAddress, freePorts } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
@@ -70,10 +72,7 @@ const own = decode(new Uint8Array([0xc2, 0x41, 1]));
 console.log(JSON.stringify({ result, own, added: added.map(String) }));
 `;
 
-const TSC_FLAGS = [
-  ...["--target", "esnext", "--module", "nodenext"],
-  ...["--strict", "--skipLibCheck"],
-];
+const TSC_FLAGS = ["--target", "esnext", "--module", "nodenext", "--strict"];
 
 let project: string;
 let tarball: string;
@@ -103,7 +102,7 @@ before(async () => {
   writeFileSync(join(project, "package.json"), "{}");
   writeFileSync(join(project, "program.mjs"), PROGRAM);
   const flags = ["--ignore-scripts", "--no-audit", "--prefer-offline"];
-  const others = ["zod@4", "typescript@5", "@types/node@20", "esbuild@0.25"];
+  const others = ["zod@4", "typescript@5", "@types/node@24", "esbuild@0.25"];
   tarball = buildNpmPackage(project);
   // The rest of the tests run on the oldest supported Hono 5.
   run("npm", "install", ...flags, tarball, `hono@${OLDEST_HONO}`, ...others);
@@ -112,13 +111,8 @@ before(async () => {
 describe("The example in the README", () => {
   /** Saves the example in an empty project, and returns a runner for commands. */
   async function newProject(file: string): Promise<typeof run> {
-    const ports = await freePorts(3);
-    const readme = await readFile("README.md", "utf8");
-    const code = present(/```ts ignore\n(.*?)```/s.exec(readme)?.[1])
-      .replace(/:700([123])/g, (_, id) => `:${ports[id - 1]}`);
-    const folder = temporaryDirectory();
+    const folder = await counterProject(file);
     await writeFile(join(folder, "package.json"), "{}");
-    await writeFile(join(folder, file), code);
     return (...command) => runIn(folder, ...command);
   }
 
@@ -188,7 +182,13 @@ describe("A copy of examples/kv in a project with only the npm package", () => {
   it("passes the strict checks of tsc", () => {
     const flags = [...TSC_FLAGS, "--noEmit", "--allowImportingTsExtensions"];
     const programs = ["kv/main.ts", "extended/main.ts"];
-    runIn(folder, "node_modules/.bin/tsc", ...flags, ...programs);
+    runIn(
+      folder,
+      "node_modules/.bin/tsc",
+      "--skipLibCheck",
+      ...flags,
+      ...programs,
+    );
   });
 });
 
@@ -257,7 +257,7 @@ describe("The npm package", () => {
     }
   });
 
-  it("has type declarations for all entry points", () => {
+  it("has type declarations for all entry points, which need no skipLibCheck", () => {
     const imports = IMPORTS.map((name, at) =>
       `import * as _${at} from "${name}";\n`
     );
@@ -400,12 +400,13 @@ describe("The npm package", () => {
     compile(
       "jobs.mts",
       library,
+      "--skipLibCheck",
       "--declaration",
       "--emitDeclarationOnly",
       "--outDir",
       "types",
     );
-    compile("user.mts", user, "--noEmit");
+    compile("user.mts", user, "--noEmit", "--skipLibCheck");
   });
 
   it("lets a bundler drop the modules that a program does not use", () => {

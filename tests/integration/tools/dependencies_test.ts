@@ -2,7 +2,7 @@ import { cpSync, globSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { before, describe, it } from "node:test";
 import { assertEquals, assertExists } from "@std/assert";
-import { OLDEST_HONO } from "../../../tools/build_npm.ts";
+import { OLDEST_HONO } from "../../../tools/package_json.ts";
 import {
   DEV_CONFIG,
   DEV_LOCK,
@@ -126,7 +126,14 @@ describe("the lock files, once Deno has added @std/assert from JSR", () => {
     await publish("@std/internal", "1.0.12", `console.log("from JSR");`);
     await publish(name, version, `import "jsr:@std/internal@^1.0.12";`);
 
-    for (const path of ["deno.json", "contrib/etcd/deno.json", "tools"]) {
+    for (
+      const path of [
+        "deno.json",
+        "package.json",
+        "contrib/etcd/deno.json",
+        "tools",
+      ]
+    ) {
       cpSync(path, join(clone, path), { recursive: true });
     }
     for (const path of ["deno.lock", DEV_LOCK]) {

@@ -11,7 +11,7 @@ import { dirname, join, resolve } from "node:path";
 import process from "node:process";
 import { describe, it } from "node:test";
 import { assert, assertMatch, assertThrows } from "@std/assert";
-import { OLDEST_HONO } from "../../../tools/build_npm.ts";
+import { OLDEST_HONO } from "../../../tools/package_json.ts";
 import { describeLicenses } from "../../../tools/notices.ts";
 import { BUN_VERSION } from "../../../tools/programs.ts";
 import { assertMentions } from "../../support/messages.ts";

@@ -23,6 +23,7 @@ const NEEDED: readonly string[] = [
   "docs/guides",
   "examples",
   "mod.ts",
+  "package.json",
   "src",
   "storage",
   "tests",

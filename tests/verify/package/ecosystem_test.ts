@@ -5,12 +5,14 @@ import { dirname, join } from "node:path";
 import process from "node:process";
 import { before, describe, it } from "node:test";
 import { assertEquals, assertStringIncludes } from "@std/assert";
-import { buildNpmPackage, OLDEST_HONO } from "../../../tools/build_npm.ts";
+import { buildNpmPackage } from "../../../tools/build_npm.ts";
+import { OLDEST_HONO } from "../../../tools/package_json.ts";
 import { findNode24 } from "../../../tools/programs.ts";
 import { freeAddress, freePorts } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { until } from "../../support/waiting.ts";
+import { IMPORT_ALL, installCommands } from "../../support/e2e/docs/install.ts";
 import {
   callTutorial,
   tutorialClient,
@@ -90,15 +92,10 @@ before(() => {
 describe("the quick start on Deno", () => {
   // Deno checks a linked package with the compiler options of the project.
   it("links the clone, whose entry points type-check with the default options", () => {
-    const page = readFileSync("docs/getting-started/quick-start.md", "utf8");
-    const setup = present(/```sh \[Deno\]\n(.*?)```/s.exec(page)?.[1]);
-    const { exports } = JSON.parse(readFileSync("deno.json", "utf8"));
-    const imports = Object.keys(exports)
-      .map((path) => `import "${path.replace(".", "@balsa/raft")}";`);
     const cwd = temporaryDirectory();
-    save(cwd, "all.ts", imports.join("\n"));
+    save(cwd, "all.ts", `${IMPORT_ALL}import "@balsa/raft/cli";`);
     save(cwd, "counter.ts", readFileSync("examples/counter.ts", "utf8"));
-    run(cwd, setup.replace("PATH", process.cwd()));
+    run(cwd, installCommands("Deno"));
     run(cwd, "deno check all.ts counter.ts");
     run(cwd, "deno run -A @balsa/raft/cli --version");
   });
