@@ -199,7 +199,7 @@ export function refuseInvalid(
     throw new HttpError(400, "badRequest", message);
   }
   for (const [name, values] of Object.entries(context.req.queries())) {
-    if (target !== "query" || values.length === 1) continue;
+    if (target !== "query" || values?.length === 1) continue;
     const message =
       `Cannot read the query: the parameter "${name}" is repeated`;
     throw new HttpError(400, "badRequest", message);
