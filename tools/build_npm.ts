@@ -101,7 +101,8 @@ function importSharedTypes(folder: string): void {
   }
 }
 
-function editFiles(
+/** Edits each file below a folder whose name ends with `suffix`. */
+export function editFiles(
   folder: string,
   suffix: string,
   edit: (code: string) => string,

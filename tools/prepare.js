@@ -18,6 +18,9 @@ const INPUTS = [
   ...["mod.ts", "src", "storage", "tools", "transports"],
 ];
 
+/** `deno pack` has no flag to skip the type check, which takes most of its time. */
+const NO_CHECK = "// @ts-nocheck\n";
+
 const root = process.cwd();
 const target = resolve("dist/built-by-prepare-script");
 // It is written last, so an interrupted build does not count.
@@ -36,8 +39,12 @@ async function compile(copy) {
   }
   process.chdir(copy);
   const builder = pathToFileURL(resolve("tools/build_npm.ts"));
-  const { withCompiledPackage } = await import(builder.href);
+  const { editFiles, withCompiledPackage } = await import(builder.href);
+  editFiles(".", ".ts", (code) => NO_CHECK + code);
   withCompiledPackage((folder) => {
+    for (const suffix of [".js", ".d.ts"]) {
+      editFiles(folder, suffix, (code) => code.replace(NO_CHECK, ""));
+    }
     // The manifest at the root applies to these files.
     const others = ["package.json", "mod.js"].map((name) => join(folder, name));
     const filter = (path) => !others.includes(path);
