@@ -170,6 +170,20 @@ describe("readServeConfig()", () => {
     }
   });
 
+  it("refuses a data directory with a slip, also an empty one", () => {
+    for (
+      const [BALSA_DATA, cause] of [
+        ['"/volume"', "includes its quotes"],
+        ["/volume\r", "carriage return"],
+        ["~/volume", "no shell has expanded"],
+        ["", "it is empty"],
+      ] as const
+    ) {
+      const given = sources({ id: "1", members: MEMBERS }, { BALSA_DATA });
+      assertUsage(() => readServeConfig(given), cause);
+    }
+  });
+
   it("treats an empty variable as unset", () => {
     const config = readServeConfig(
       sources({ id: "1", members: MEMBERS }, { BALSA_TIMEOUT: "" }),
@@ -361,6 +375,14 @@ describe("the configuration file", () => {
     writeFileSync(path, text);
     return path;
   }
+
+  it("may have a byte order mark, but must be UTF-8", () => {
+    const config = file('\ufeff{"id": 2}');
+    const read = () => readServeConfig(sources({ members: MEMBERS, config }));
+    assertEquals(read().id, 2);
+    writeFileSync(config, '\ufeff{"id": 2}', "utf16le");
+    assertUsage(read, "is not UTF-8 text");
+  });
 
   it("accepts a list of addresses", () => {
     const members = ["b:1", "a:1"];
