@@ -14,6 +14,7 @@ import type { StorageRepair } from "../../contracts/storage.ts";
 import type { PeerState } from "../../contracts/transport.ts";
 import type { GroupId } from "../../core/types.ts";
 import type { Clock } from "../../util/clock.ts";
+import { nameGroup } from "../../util/group_selector.ts";
 import type { Log } from "../../util/log.ts";
 import type { ProblemList } from "../../contracts/problem_list.ts";
 import type { GroupDirectory } from "../group_directory.ts";
@@ -73,8 +74,8 @@ export class HostEventLog {
         // a network may duplicate messages, and a leader sends again after a
         // replay.
         if (["unknownGroup", "repeated", "replaying"].includes(reason)) return;
-        const text = `ignored a message from member ${from} of group ${
-          this.#host.directory.selectorOf(group)
+        const text = `ignored a message from member ${from} of ${
+          nameGroup(this.#host.directory.selectorOf(group))
         } at ${address}: ${reason}`;
         // A host with a new disk still gets the messages for its former members.
         if (reason === "wrongReceiver") return this.#info(event.type, text);
@@ -162,7 +163,7 @@ export class HostEventLog {
 
   #describeWaiting({ group, reason }: Waiting): string {
     const selector = this.#host.directory.selectorOf(group);
-    return `group ${selector} cannot start yet: ${reason}`;
+    return `${nameGroup(selector)} cannot start yet: ${reason}`;
   }
 
   #warn(event: string, text: string): void {
