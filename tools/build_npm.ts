@@ -128,6 +128,8 @@ function completeManifest(folder: string): void {
     types: exports["."].types,
     exports: { ...exports, "./package.json": "./package.json" },
     bin: { balsa: script },
+    // Only the command does something when it is loaded.
+    sideEffects: false,
   };
   writeFileSync(path, `${JSON.stringify(complete, null, 2)}\n`);
 }

@@ -38,8 +38,6 @@ export function commonFields(): object {
     keywords: ["raft", "consensus", "replication", "distributed-systems"],
     license: manifest.license,
     type: "module",
-    // Only the command `balsa` does something when it is loaded.
-    sideEffects: false,
     engines: { node: ">=20.20.2" },
     dependencies,
     // Share the application's Hono.
@@ -65,6 +63,7 @@ function generate(): string {
     "//": "Generated from deno.json by: deno task fix",
     // The package for the registry comes from `deno task build:npm`.
     private: true,
+    // With `sideEffects: false` here, a bundle of tests would lose them all.
     ...commonFields(),
     scripts: {
       prepare: "npx -y deno@2.9.6 run -A --no-config tools/prepare.js",

@@ -7,7 +7,14 @@
  *
  * @module
  */
-import { cpSync, globSync, mkdtempSync, rmSync, statSync } from "node:fs";
+import {
+  cpSync,
+  globSync,
+  mkdtempSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import process from "node:process";
@@ -45,9 +52,10 @@ async function compile(copy) {
     for (const suffix of [".js", ".d.ts"]) {
       editFiles(folder, suffix, (code) => code.replace(NO_CHECK, ""));
     }
-    // The manifest at the root applies to these files.
-    const others = ["package.json", "mod.js"].map((name) => join(folder, name));
-    const filter = (path) => !others.includes(path);
+    // Bundlers read the nearest manifest.
+    const manifest = { type: "module", sideEffects: ["./src/cli/main.js"] };
+    writeFileSync(join(folder, "package.json"), JSON.stringify(manifest));
+    const filter = (path) => path !== join(folder, "mod.js");
     rmSync(target, { recursive: true, force: true });
     cpSync(folder, target, { recursive: true, filter });
     cpSync(join(folder, "mod.js"), entryPoint);
