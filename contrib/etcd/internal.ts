@@ -23,6 +23,7 @@ export { type CommandIo, openProcessIo } from "../../src/cli/process_io.ts";
 export { runProgram } from "../../src/cli/program.ts";
 export { exitCodeOf } from "../../src/member/exit.ts";
 export { prepareProcess } from "../../src/util/prepare_process.ts";
+export { formatCommandLine } from "../../src/util/quote_words.ts";
 export { onStopRequest } from "../../src/util/signals.ts";
 export { Throttle } from "../../src/util/throttle.ts";
 

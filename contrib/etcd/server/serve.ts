@@ -22,6 +22,7 @@ import {
   EXIT,
   exitCodeOf,
   ExitError,
+  formatCommandLine,
   usage,
 } from "../internal.ts";
 import type { KvGroup } from "../etcd/store.ts";
@@ -212,7 +213,9 @@ export async function serve(
   }
   if (config.moved) {
     log.info(
-      `member ${group.id} moved to ${host.address}; if the other members are running, also run: balsa move ${group.id}=${host.address}`,
+      `member ${group.id} moved to ${host.address}; if the other members are running, also run: ${
+        formatCommandLine("move", [`${group.id}=${host.address}`])
+      }`,
     );
   }
   if (

@@ -58,7 +58,12 @@ async function assertShown(code: Code, member: AnyGroup, log: RecordingLogger) {
   const blur = (text: string) => text.replace(/\d[\d.]*/g, "0");
   const text = blur(`${code}: ${present(find(member, code)).message}`);
   const app = adminApp(member, { insecure: true });
-  assertStringIncludes(blur(await runCli(app, "explain")), `\n- ${text}`);
+  // Only the command line knows the endpoint.
+  const explanation = (await runCli(app, "explain")).replaceAll(
+    " --endpoint=127.0.0.1:1",
+    "",
+  );
+  assertStringIncludes(blur(explanation), `\n- ${text}`);
   // The dashboard hides where the data is stored.
   const shown = code === "directoryWritable"
     ? text.replace(/\/.*\//, "")
