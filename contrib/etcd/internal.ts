@@ -97,3 +97,6 @@ export {
   toSortRange,
 } from "../../src/machines/kv/key_order.ts";
 export { scheduler } from "../../src/util/scheduler.ts";
+
+// Messages
+export { clip } from "../../src/util/clip.ts";

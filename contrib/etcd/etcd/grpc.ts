@@ -8,6 +8,7 @@ import { gunzipSync } from "node:zlib";
 import {
   ByteBuffer,
   type CallHandler,
+  clip,
   encodeHeaders,
   ERROR,
   type Headers,
@@ -328,7 +329,7 @@ function encodeStatus(
   headers: Readonly<Record<string, string>> = {},
 ): Uint8Array {
   const { code, message } = toEtcdError(error);
-  const text = message.slice(0, MAX_MESSAGE_LENGTH).toWellFormed();
+  const text = clip(message, MAX_MESSAGE_LENGTH).toWellFormed();
   return encodeHeaders({
     ...headers,
     "grpc-status": `${code}`,
