@@ -23,13 +23,13 @@ import {
   exitCodeOf,
   ExitError,
   formatCommandLine,
+  formatHostPort,
   usage,
 } from "../internal.ts";
 import type { KvGroup } from "../etcd/store.ts";
 import { AdminPort } from "./admin.ts";
 import { messageOf } from "../util/errors.ts";
 import { lacksAddress, type ServeConfig } from "../config/config.ts";
-import { formatHostPort } from "../util/address.ts";
 import {
   certificateEnd,
   type Credentials,
