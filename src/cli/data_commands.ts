@@ -241,15 +241,15 @@ async function printRow(
     !/^(key|limit|prefix)$/.test(name)
   );
   const target = [table, escapeControls(JSON.stringify(row.key))];
-  const format = (command: string, operands: string[]) =>
-    formatCommandLine(command, operands, {
+  const format = (command: string) =>
+    formatCommandLine(command, target, {
       ...Object.fromEntries(kept),
       expect: `${row.etag}`,
     });
   io.out("");
-  io.out(`To correct its value: ${format("row set", [...target, "JSON"])}`);
+  io.out(`To correct its value: ${format("row set")} JSON`);
   if (actions.includes("delete")) {
-    io.out(`To delete it:         ${format("row delete", target)}`);
+    io.out(`To delete it:         ${format("row delete")}`);
   }
   return EXIT.ok;
 }

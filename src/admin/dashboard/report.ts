@@ -229,5 +229,9 @@ const HAS_NO_PATHS =
  */
 function withoutFolders(message: string): string {
   if (HAS_NO_PATHS.test(message)) return message;
-  return message.replace(/(?<![^\s"'])[^\s"']*\/(?=[^\s"'/])/g, "");
+  // In a suggested command, a slash belongs to a name or an address.
+  return message.replace(
+    /(`balsa [^`]*`)|(?<![^\s"'])[^\s"']*\/(?=[^\s"'/])/g,
+    "$1",
+  );
 }
