@@ -31,9 +31,10 @@ import type { Catalog, CatalogOptions } from "./types.ts";
 const { group: _, ...OWN_GROUP_OPTIONS } = GROUP_OPTIONS;
 /**
  * The catalog does not share the host's quota, because deleting a group, which
- * makes room, begins with a write to the catalog.
+ * makes room, begins with a write to the catalog. Its own is lower than this
+ * if the process is short of memory.
  */
-const CATALOG_QUOTA = 1 << 30;
+const MAX_CATALOG_QUOTA = 1 << 30;
 
 const OPTIONS = z.strictObject({
   ...OWN_GROUP_OPTIONS,
@@ -129,7 +130,8 @@ export async function startCatalog<
   const { machine = new KvMachine() } = own;
   const moved = host.isMoved ? resolveMembers(own).members : undefined;
   const group = CATALOG_GROUP;
-  const { maxStateBytes = CATALOG_QUOTA } = own.limits ?? {};
+  const maxStateBytes = own.limits?.maxStateBytes ??
+    Math.min(MAX_CATALOG_QUOTA, host.memory.affordableBytes);
   const limits = { ...own.limits, maxStateBytes };
   host.exemptFromQuota(group);
   const catalog = await host.startQuiescingGroup({

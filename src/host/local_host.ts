@@ -280,7 +280,9 @@ export class LocalHost implements GroupHost {
   }
 
   /** The quota of this host and its use, for the catalog. */
-  get memory(): Readonly<Pick<StateMemory, "maxBytes" | "usedBytes">> {
+  get memory(): Readonly<
+    Pick<StateMemory, "affordableBytes" | "maxBytes" | "usedBytes">
+  > {
     return this.#engine.limits.memory;
   }
 

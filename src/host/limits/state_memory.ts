@@ -108,6 +108,11 @@ export class StateMemory {
     return this.#maxBytes ??= this.#findMaxBytes();
   }
 
+  /** The default quota, whatever the options say. `Infinity` if it is unknown. */
+  get affordableBytes(): number {
+    return this.#findDefault() ?? Infinity;
+  }
+
   get isLoading(): boolean {
     return this.#loading.size > 0;
   }
@@ -214,19 +219,25 @@ export class StateMemory {
   }
 
   #findMaxBytes(): number {
+    const bytes = this.#findDefault();
+    if (bytes !== undefined) return bytes;
+    this.#unknown = {
+      code: "memoryUnknown",
+      message:
+        "cannot determine the available memory, so the state quota assumes 1 GiB. Set limits.maxStateBytes of the member or host, or give Deno --allow-sys=systemMemoryInfo",
+    };
+    const assumed = { process: ASSUMED_MEMORY, heap: Infinity };
+    return defaultQuota(assumed, this.#threads);
+  }
+
+  #findDefault(): number | undefined {
     if (globalThis.navigator?.userAgent === "Cloudflare-Workers") {
       return WORKERD_BYTES;
     }
     try {
       return defaultQuota(this.#readLimits(), this.#threads);
     } catch {
-      this.#unknown = {
-        code: "memoryUnknown",
-        message:
-          "cannot determine the available memory, so the state quota assumes 1 GiB. Set limits.maxStateBytes of the member or host, or give Deno --allow-sys=systemMemoryInfo",
-      };
-      const assumed = { process: ASSUMED_MEMORY, heap: Infinity };
-      return defaultQuota(assumed, this.#threads);
+      return undefined;
     }
   }
 }

@@ -1,5 +1,8 @@
 /** Does one job in an imitated container, and prints the result. */
 import process from "node:process";
+import { RaftHost } from "@balsa/raft";
+import { startCatalog } from "@balsa/raft/catalog";
+import { KvMachine } from "@balsa/raft/machines/kv";
 import { openDatabase } from "@balsa/raft/sqlite";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { MemoryNetwork } from "@balsa/raft/testing";
@@ -11,6 +14,18 @@ const [job = "", directory = ""] = process.argv.slice(2);
 /** All data exceeds SQLite's cache, so that it needs temporary files. */
 const JOBS: Record<string, () => unknown> = {
   quota: () => Math.round(new StateMemory().maxBytes / 2 ** 20),
+  async catalogQuota() {
+    await using host = await RaftHost.start({
+      deployment: "test",
+      address: "a:1",
+      storage: new WalStorage({ directory }),
+      transport: new MemoryNetwork().transport(),
+      log: false,
+    });
+    const newMachine = () => new KvMachine();
+    const catalog = await startCatalog(host, { members: ["a:1"], newMachine });
+    return Math.round(catalog.member.status().maxStateBytes / 2 ** 20);
+  },
   space: () => new WalStorage({ directory }).space()?.totalBytes,
   async storage() {
     const kv = await openSqliteKv({ path: `${directory}/raft.db` });

@@ -67,6 +67,7 @@ for (const [name, command] of Object.entries(RUNTIMES)) {
   describe(`${name} in a container`, () => {
     it("derives its quota from a limit on cgroup v1", options, () => {
       assertEquals(run(CGROUP_V1, "quota"), 42);
+      assertEquals(run(CGROUP_V1, "catalogQuota"), 42);
     });
 
     it(

@@ -73,10 +73,11 @@ describe("the dashboard of a cluster", () => {
   );
 
   it("shows the same quota after the first write", NEEDS_BROWSER, async () => {
-    await card(page, 1).getByText("0 B of 1 GiB").waitFor();
+    const empty = await card(page, 1).getByText(/^0 B of /).innerText();
     const url = `${cluster.url(1)}/kv/a`;
     await (await fetch(url, { method: "PUT", body: "b" })).text();
-    await card(page, 1).getByText(/^[1-9].* of 1 GiB$/).waitFor();
+    const quota = empty.slice("0 B".length);
+    await card(page, 1).getByText(new RegExp(`^[1-9].*${quota}$`)).waitFor();
     await page.getByRole("cell", { name: "(first group)" }).waitFor();
   });
 
