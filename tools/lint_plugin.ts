@@ -93,6 +93,8 @@ const messageMatchers: Readonly<Record<string, readonly string[]>> = {
   // These replace the names of the library's options with a program's flags.
   "contrib/etcd/util/log.ts": ["#line", "format"],
   "src/cli/command.ts": ["withFlagNames"],
+  // This adds a caller's flags to the commands that any message suggests.
+  "src/util/quote_words.ts": ["completeCommands"],
   // The simulator excuses only the failures that its small quota has caused.
   "src/simulator/workloads/clients.ts": ["#sendQuery"],
 };

@@ -4,15 +4,24 @@
  *
  * @module
  */
-import { completeCommands } from "../util/quote_words.ts";
-import type { Invocation } from "./command.ts";
+import { completeCommands, type Flags } from "../util/quote_words.ts";
+
+/** The part of an `Invocation` that a suggestion depends on. */
+interface PrintingCall {
+  readonly flags: { get(name: string): Flags[string] };
+  readonly program: { readonly sections: Readonly<Record<string, Commands>> };
+}
+
+type Commands = Readonly<
+  Record<string, { readonly flags: readonly { readonly name: string }[] }>
+>;
 
 /** Environment variables need no repeating, because the shell still has them. */
 const REPEATED = ["group", "endpoint", "token-file", "ca", "cert", "cert-key"];
 
 /** Adds the flags of `call` to the commands in a message that accept them. */
 export function repeatFlags(
-  { flags, program }: Pick<Invocation, "flags" | "program">,
+  { flags, program }: PrintingCall,
   message: string,
 ): string {
   const sections = Object.values(program.sections);

@@ -57,10 +57,10 @@ export function formatCommand(
  * @param flagsOf Gets the words of a command, still quoted.
  */
 export function completeCommands(
-  text: string,
+  message: string,
   flagsOf: (words: readonly string[]) => Flags,
 ): string {
-  return text.replace(COMMAND, (_, line: string) => {
+  return message.replace(COMMAND, (_, line: string) => {
     const words: string[] = line.match(WORD) ?? [];
     const end = words.includes("--") ? words.indexOf("--") : words.length;
     const present = words.slice(0, end)

@@ -68,7 +68,6 @@ export interface HostObserver {
  * it. A part that receives the engine declares which services it borrows.
  */
 export class HostEngine implements TransportHandler {
-  readonly address: string;
   readonly clock: Clock;
   readonly tickMs: number;
   readonly storage: Storage;
@@ -121,7 +120,6 @@ export class HostEngine implements TransportHandler {
       ...options,
       peersOf: (group) => this.turns.members.get(group)?.peers,
     });
-    this.address = options.address;
     this.requests = new HostRequests(options.address, clock, this.connections);
     this.outbox = new Outbox(
       this.connections,

@@ -46,7 +46,8 @@ interface Sent extends Resolvers<unknown> {
 
 /** Sends the requests of a host, and responds to requests from other hosts. */
 export class HostRequests {
-  readonly #address: string;
+  /** The address of this host. */
+  readonly address: string;
   readonly #clock: Clock;
   readonly #connections: PeerConnections;
   readonly #responders = new Map<string, Responder>();
@@ -55,7 +56,7 @@ export class HostRequests {
   #isClosed = false;
 
   constructor(address: string, clock: Clock, connections: PeerConnections) {
-    this.#address = address;
+    this.address = address;
     this.#clock = clock;
     this.#connections = connections;
   }
@@ -164,7 +165,7 @@ export class HostRequests {
     const header = { type: "host", from: 0, to: 0, term: 0 } as const;
     const envelope = { group, message: { ...header, ...content } };
     // A transport does not connect to its own host.
-    if (address === this.#address) this.receive(address, envelope);
+    if (address === this.address) this.receive(address, envelope);
     else this.#connections.send(address, [envelope]);
   }
 
@@ -173,7 +174,7 @@ export class HostRequests {
     if (this.#connections.isOneWay(address)) {
       return new RaftError(
         "timeout",
-        `"${address}" is connected, but no message from it has arrived: check that it can reach this host at "${this.#address}"`,
+        `"${address}" is connected, but no message from it has arrived: check that it can reach this host at "${this.address}"`,
       );
     }
     const state = this.#connections.states.get(address);
