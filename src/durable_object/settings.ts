@@ -151,15 +151,17 @@ const GROUP = z.strictObject(
   } satisfies OptionShape<AnyDurableOptions>,
 );
 
-const WITNESS = z.strictObject({
-  ...COMMON,
-  members: z.pipe(
-    z.array(z.any()),
-    MEMBER_OPTIONS.members as z.ZodMiniType<unknown, unknown[]>,
-  ),
-  address: z.optional(text()),
-  locationHint: z.optional(z.enum(HINTS)),
-});
+/** A function, so that bundles that do not use it can omit it. */
+const witnessSchema = () =>
+  z.strictObject({
+    ...COMMON,
+    members: z.pipe(
+      z.array(z.any()),
+      MEMBER_OPTIONS.members as z.ZodMiniType<unknown, unknown[]>,
+    ),
+    address: z.optional(text()),
+    locationHint: z.optional(z.enum(HINTS)),
+  });
 
 /** @throws {TypeError | RangeError} If an option or the binding is wrong. */
 export function groupSettings(
@@ -216,7 +218,7 @@ export function witnessSettings(
   const action = "Cannot configure a witness in a Durable Object";
   const { address, binding, deployment, locationHint } = parseOptions(
     action,
-    WITNESS,
+    witnessSchema(),
     options,
   );
   const { members } = options;

@@ -112,19 +112,21 @@ export type AutopilotGroup = Pick<
   "barrier" | "changeMembership" | "status" | "whileLeading"
 >;
 
-const OPTIONS = z.strictObject(
-  {
-    voters: wholeNumber(MIN_VOTERS),
-    goneMs: z._default(wholeNumber(10_000), 600_000),
-    keep: z._default(z.array(wholeNumber()), []),
-    dryRun: z._default(z.boolean(), false),
-    onEvent: z.optional(callback<(event: AutopilotEvent) => void>()),
-    signal: z.optional(abortSignal()),
-    clock: z._default(CLOCK, systemClock),
-  } satisfies OptionShape<AutopilotOptions>,
-);
+/** A function, so that bundles that do not use it can omit it. */
+const optionsSchema = () =>
+  z.strictObject(
+    {
+      voters: wholeNumber(MIN_VOTERS),
+      goneMs: z._default(wholeNumber(10_000), 600_000),
+      keep: z._default(z.array(wholeNumber()), []),
+      dryRun: z._default(z.boolean(), false),
+      onEvent: z.optional(callback<(event: AutopilotEvent) => void>()),
+      signal: z.optional(abortSignal()),
+      clock: z._default(CLOCK, systemClock),
+    } satisfies OptionShape<AutopilotOptions>,
+  );
 
-type Settings = z.output<typeof OPTIONS>;
+type Settings = z.output<ReturnType<typeof optionsSchema>>;
 
 /**
  * Maintains the target number of voters while members come and go. Call it on
@@ -164,7 +166,11 @@ export async function runAutopilot(
   group: AutopilotGroup,
   options: AutopilotOptions,
 ): Promise<void> {
-  const settings = parseOptions("Cannot run the autopilot", OPTIONS, options);
+  const settings = parseOptions(
+    "Cannot run the autopilot",
+    optionsSchema(),
+    options,
+  );
   await group.whileLeading(
     (lost) => new Autopilot(group, settings).run(lost),
     { signal: settings.signal },

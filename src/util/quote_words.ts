@@ -12,8 +12,6 @@ export type Flags = Readonly<
 
 /** A word as {@linkcode quoteWords} prints it. */
 const WORD = /(?:[\w.:=/,-]|'[^']*'|\\'|\$'(?:[^'\\]|\\.)*')+/g;
-/** A command as {@linkcode formatCommand} prints it. */
-const COMMAND = new RegExp(`\`balsa((?: ${WORD.source})+)\``, "g");
 
 export function quoteWords(words: readonly string[]): string {
   return words.map((word) => {
@@ -60,7 +58,8 @@ export function completeCommands(
   message: string,
   flagsOf: (words: readonly string[]) => Flags,
 ): string {
-  return message.replace(COMMAND, (_, line: string) => {
+  const command = new RegExp(`\`balsa((?: ${WORD.source})+)\``, "g");
+  return message.replace(command, (_, line: string) => {
     const words: string[] = line.match(WORD) ?? [];
     const end = words.includes("--") ? words.indexOf("--") : words.length;
     const present = words.slice(0, end)

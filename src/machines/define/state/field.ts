@@ -78,7 +78,6 @@ class FieldDeclaration {
 }
 
 const ADVICE = "declare the field with field(schema, initial)";
-const ARGUMENTS = z.object({ schema: SCHEMA });
 
 /**
  * Declares a field in the `state` of {@linkcode defineMachine} with a schema. The
@@ -123,7 +122,9 @@ export function field<Parser extends Schema<unknown>>(
   schema: Parser,
   initial: NoInfer<WithAnyBytes<OutputOf<Parser>>>,
 ): OutputOf<Parser> {
-  parseOptions("Cannot declare a field", ARGUMENTS, { schema });
+  parseOptions("Cannot declare a field", z.object({ schema: SCHEMA }), {
+    schema,
+  });
   return new FieldDeclaration(schema, initial) as never;
 }
 
