@@ -6,6 +6,7 @@
  */
 import { EventEmitter } from "node:events";
 import { connect, type Socket } from "node:net";
+import { formatHostPort } from "../../src/codec/kinds/address.ts";
 import { withResolvers } from "../../src/util/tasks.ts";
 import {
   type CallHandler,
@@ -17,7 +18,6 @@ import { encodeHeaders } from "./http2/hpack.ts";
 import {
   type ByteChannel,
   type DialTarget,
-  formatAddress,
   HandshakeError,
   WRONG_PORT,
 } from "../link/channel.ts";
@@ -50,7 +50,7 @@ export async function dialHttp2(
 ): Promise<ByteChannel> {
   const target = {
     ":scheme": tls === undefined ? "http" : "https",
-    ":authority": formatAddress(at),
+    ":authority": formatHostPort(at),
     ":path": path,
   };
   const open = (socket: Socket) => openStream(socket, target);

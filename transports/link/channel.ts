@@ -6,7 +6,6 @@
  */
 import {
   describeBadAddress,
-  formatHostPort,
   type HostPort,
   parseHostPort,
 } from "../../src/codec/kinds/address.ts";
@@ -16,7 +15,6 @@ import { hasWildcardHost } from "../../src/util/websocket_url.ts";
 import { brandClass } from "../../src/util/brand.ts";
 
 export type { HostPort };
-export { formatHostPort as formatAddress };
 
 /** The host and port to dial. */
 export interface DialTarget extends HostPort {

@@ -5,15 +5,11 @@
  *
  * @module
  */
+import { formatHostPort } from "../../src/codec/kinds/address.ts";
 import { isObject } from "../../src/util/is_object.ts";
 import { messageOf, RaftError } from "../../src/contracts/errors.ts";
 import { unlessAborted } from "../../src/util/aborts.ts";
-import {
-  checkPeerAddress,
-  DialError,
-  formatAddress,
-  parseAddress,
-} from "./channel.ts";
+import { checkPeerAddress, DialError, parseAddress } from "./channel.ts";
 import { askAddress, type Dialler } from "./handshake.ts";
 import { withDeadline } from "./timing.ts";
 
@@ -74,7 +70,7 @@ export async function resolveHosts(
   const found = new Set<string>();
   const failures: string[] = [];
   await Promise.all([...ips].map(async (ip) => {
-    const target = formatAddress({ host: ip, port });
+    const target = formatHostPort({ host: ip, port });
     try {
       found.add(await askAddress(dialler, target, signal));
     } catch (error) {

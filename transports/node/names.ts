@@ -11,6 +11,7 @@
 import type { LookupAddress } from "node:dns";
 import { lookup } from "node:dns/promises";
 import type { LookupFunction } from "node:net";
+import { isGranted } from "../../src/util/runtime.ts";
 import type { HostPort } from "../link/channel.ts";
 
 /**
@@ -83,8 +84,7 @@ export async function findIps(name: string): Promise<readonly string[]> {
  * permissions of a process can allow connections to certain host names only.
  */
 export function mayUseAddresses(): boolean {
-  return !("Deno" in globalThis) ||
-    Deno.permissions.querySync({ name: "net" }).state === "granted";
+  return isGranted("net");
 }
 
 /** Returns the options with which `node:net` and `node:tls` connect to a host. */

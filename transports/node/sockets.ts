@@ -5,10 +5,10 @@
  * @module
  */
 import type { Server, Socket } from "node:net";
+import { formatHostPort } from "../../src/codec/kinds/address.ts";
 import { keepAccepting } from "./deno_bugs.ts";
 import {
   DialError,
-  formatAddress,
   HandshakeError,
   type HostPort,
   type Listening,
@@ -101,5 +101,5 @@ export function listenOn(
 /** Returns the peer's address as `host:port`. */
 export function remoteOf(socket: Socket): string {
   const { remoteAddress: host = "unknown", remotePort: port = 0 } = socket;
-  return formatAddress({ host, port });
+  return formatHostPort({ host, port });
 }

@@ -17,11 +17,11 @@ import {
   type Server,
   TLSSocket,
 } from "node:tls";
+import { formatHostPort } from "../../src/codec/kinds/address.ts";
 import { messageOf } from "../../src/contracts/errors.ts";
 import {
   type ByteChannel,
   type DialTarget,
-  formatAddress,
   HandshakeError,
   type ListenEvents,
   type Listening,
@@ -181,7 +181,7 @@ export async function dialTls(
     checkServerIdentity: () => undefined,
   };
   const secured = (socket: TLSSocket) => {
-    const who = formatAddress(at);
+    const who = formatHostPort(at);
     const distrust = tls.outbound.admit(socket, credentials.ca, who);
     if (distrust !== null) {
       throw new HandshakeError(distrust);
@@ -191,7 +191,7 @@ export async function dialTls(
     const certificate = socket.getPeerCertificate();
     const checkPeer = (address: string) => tls.checkName(certificate, address);
     if (at.isUnnamed) return Object.assign(open(socket), { checkPeer });
-    const misnamed = checkPeer(formatAddress(at));
+    const misnamed = checkPeer(formatHostPort(at));
     if (misnamed === null) return open(socket);
     throw new HandshakeError(misnamed);
   };

@@ -5,12 +5,12 @@
  * @module
  */
 import { isIP } from "node:net";
+import { formatHostPort } from "../../src/codec/kinds/address.ts";
 import { unlessAborted } from "../../src/util/aborts.ts";
 import { messageOf } from "../../src/contracts/errors.ts";
 import {
   type ByteChannel,
   DialError,
-  formatAddress,
   type ListenEvents,
   type Listening,
   parseAddress,
@@ -120,7 +120,7 @@ class DenoChannel implements ByteChannel {
   constructor(connection: Deno.TcpConn) {
     this.#connection = connection;
     const { hostname, port } = connection.remoteAddr;
-    this.remote = formatAddress({ host: hostname, port });
+    this.remote = formatHostPort({ host: hostname, port });
     try {
       // Nagle's algorithm would delay small frames.
       connection.setNoDelay(true);

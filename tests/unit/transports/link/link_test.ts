@@ -4,6 +4,7 @@
 import { memoryUsage } from "node:process";
 import { afterEach, beforeEach, describe, it } from "node:test";
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
+import { formatHostPort } from "../../../../src/codec/kinds/address.ts";
 import { REQUEST_HEADER_BYTES } from "../../../../src/core/message.ts";
 import { RaftError } from "../../../../src/contracts/errors.ts";
 import type { Envelope } from "../../../../src/contracts/transport.ts";
@@ -16,7 +17,6 @@ import {
   type ByteChannel,
   checkPeerAddress,
   DialError,
-  formatAddress,
   type ListenEvents,
   parseAddress,
   type SocketFactory,
@@ -84,7 +84,7 @@ describe("parseAddress()", () => {
       ] as const
     ) {
       assertEquals(parseAddress(address), { host, port });
-      assertEquals(formatAddress({ host, port }), address);
+      assertEquals(formatHostPort({ host, port }), address);
     }
   });
 
