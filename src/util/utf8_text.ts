@@ -17,15 +17,6 @@ export function isUtf8Text(text: string): boolean {
   return text.charCodeAt(0) !== 0xfeff && text.isWellFormed();
 }
 
-/** Follows the subject of a value for which {@linkcode isMisdecoded} is true. */
-export const NOT_UTF8 = "is not UTF-8 text";
-
-/** Whether a string shows that UTF-16 or binary data was read as UTF-8. */
-export function isMisdecoded(value: unknown): boolean {
-  return typeof value === "string" &&
-    (value.includes("\0") || value.includes("\ufffd"));
-}
-
 /** Truncates a message and makes it safe for a UTF-8 round trip. */
 export function toUtf8Text(message: string, maxLength: number): string {
   return message.replace(/^\ufeff+/, "").slice(0, maxLength).toWellFormed();

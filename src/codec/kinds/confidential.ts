@@ -4,8 +4,8 @@
  * @module
  */
 import * as z from "zod/mini";
-import { isMisdecoded, NOT_UTF8 } from "../../util/utf8_text.ts";
 import { describeRefusal } from "./slips.ts";
+import { isMisdecoded, NOT_UTF8 } from "./text.ts";
 
 /** Rejects a value. `cause` follows the value's subject, as in "is empty". */
 export type Refuse = (cause: string) => never;
@@ -28,8 +28,8 @@ export function confidential<T>(
   );
 }
 
-/** Says what a value is instead of a string. */
-export function describeType(value: unknown): string {
+/** Returns the cause for a value that should be a string. */
+export function describeNonString(value: unknown): string {
   return value === undefined ? "is missing" : "is not a string";
 }
 

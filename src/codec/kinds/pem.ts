@@ -5,7 +5,7 @@
  * @module
  */
 import type * as z from "zod/mini";
-import { confidential, describeType } from "./confidential.ts";
+import { confidential, describeNonString } from "./confidential.ts";
 
 /** The label and the body of a block, and its last line unless that is lost. */
 const BLOCK =
@@ -40,7 +40,7 @@ function blocksOf(
   most?: number,
 ): z.ZodMiniType<string, unknown> {
   return confidential("the content of a PEM file", (text, refuse) => {
-    if (typeof text !== "string") return refuse(describeType(text));
+    if (typeof text !== "string") return refuse(describeNonString(text));
     if (text.trim() === "") return refuse("is empty");
     // Windows PowerShell's `>>` appends UTF-16, which would pass as a comment.
     if (text.includes("-\0-\0-")) return refuse(`has an unreadable ${noun}`);

@@ -4,7 +4,7 @@
  * @module
  */
 import type * as z from "zod/mini";
-import { confidential, describeType, linesOf } from "./confidential.ts";
+import { confidential, describeNonString, linesOf } from "./confidential.ts";
 
 const MIN_BYTES = 32;
 
@@ -19,7 +19,7 @@ export const SECRETS: z.ZodMiniType<readonly string[], unknown> = confidential(
   (given, refuse) => {
     const secrets: string[] = [];
     for (const text of [given].flat()) {
-      if (typeof text !== "string") return refuse(describeType(text));
+      if (typeof text !== "string") return refuse(describeNonString(text));
       if (/[\r\n]/.test(text)) {
         // A comment would be a secret that anyone can guess.
         if (/^\s?# /m.test(text)) return refuse("contains a comment");

@@ -1,8 +1,17 @@
 /**
- * Turns the content of a text file into a string.
+ * Decodes text files, and recognizes those in another encoding.
  *
  * @module
  */
+
+/** Follows the subject of an error message. */
+export const NOT_UTF8 = "is not UTF-8 text";
+
+/** Whether a string shows that UTF-16 or binary data was read as UTF-8. */
+export function isMisdecoded(value: unknown): boolean {
+  return typeof value === "string" &&
+    (value.includes("\0") || value.includes("\ufffd"));
+}
 
 /**
  * Decodes UTF-8, and drops a byte order mark.
@@ -14,6 +23,6 @@ export function decodeText(bytes: Uint8Array, subject: string): string {
   try {
     return new TextDecoder("utf-8", { fatal: true }).decode(bytes);
   } catch (cause) {
-    throw new TypeError(`${subject} is not UTF-8 text`, { cause });
+    throw new TypeError(`${subject} ${NOT_UTF8}`, { cause });
   }
 }

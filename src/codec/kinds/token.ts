@@ -4,7 +4,7 @@
  * @module
  */
 import type * as z from "zod/mini";
-import { confidential, describeType, linesOf } from "./confidential.ts";
+import { confidential, describeNonString, linesOf } from "./confidential.ts";
 
 const TOKEN = /^[\x21-\x7e]{8,1000}$/;
 
@@ -15,7 +15,7 @@ const TOKEN = /^[\x21-\x7e]{8,1000}$/;
 export const TOKENS: z.ZodMiniType<readonly string[], unknown> = confidential(
   "a token of 8 to 1000 visible ASCII characters, or two on separate lines",
   (text, refuse) => {
-    if (typeof text !== "string") return refuse(describeType(text));
+    if (typeof text !== "string") return refuse(describeNonString(text));
     const tokens = linesOf(text);
     if (tokens.length === 0) return refuse("is empty");
     if (tokens.length > 2) return refuse(`has ${tokens.length} lines`);
