@@ -82,13 +82,11 @@ export function checkAccess(
     401,
     "unauthorized",
     `Cannot accept the request: ${reason}`,
-    {
-      headers: { "www-authenticate": "Bearer" },
-    },
+    { headers: { "www-authenticate": "Bearer" } },
   );
 }
 
-/** A function of the user may return a text that no request can match. */
+/** Names the flaw of a token that an option's function has returned, if any. */
 function describeIgnored({ admin, client }: AccessTokens): string {
   const ignored = [...admin?.() ?? [], ...client?.() ?? []]
     .find((token) => token && !isToken(token));

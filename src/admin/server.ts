@@ -88,12 +88,10 @@ export function prepareServer(
       throw new RaftError("listenFailed", message, { cause });
     });
     if (file !== undefined) {
-      // The system chooses the port if `listen` has port 0.
-      const endpoint = listen.replace(/\d+$/, `${server.address.port}`);
-      const flags = { endpoint, "token-file": file.path };
+      const flags = { endpoint: listen, "token-file": file.path };
       warnOfToken(
         host,
-        `so it generated one in ${file.path}. Enter it at http://${endpoint}/ or run: ${
+        `so it generated one in ${file.path}. Enter it at http://${listen}/ or run: ${
           formatCommandLine("members", [], flags)
         }`,
       );

@@ -25,7 +25,6 @@
  * @experimental
  * @module
  */
-import { resolve } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import * as z from "zod/mini";
 import { resolveDataPath } from "../../storage/node/data_path.ts";
@@ -109,7 +108,10 @@ export async function openDatabase(
   const { extensions, importFrom, setup, turnMs = 200, ...member } = options;
   const { clock = systemClock(), directory, limits, signal, transport } =
     member;
-  resolveDataPath("Cannot open the database: directory", directory);
+  const path = resolveDataPath(
+    "Cannot open the database: directory",
+    directory,
+  );
   // Fail fast on an old runtime, a missing extension or a faulty `setup`.
   new Connection(":memory:", "read", options).close();
   const machine = new SqliteMachine({ clock, directory, extensions, setup });
@@ -124,7 +126,7 @@ export async function openDatabase(
     })
   );
   try {
-    ensureTempFolder(new DatabaseSync(":memory:"), resolve(directory));
+    ensureTempFolder(new DatabaseSync(":memory:"), path);
     if (importFrom !== undefined) await db.importOnce(importFrom, { signal });
     return db;
   } catch (error) {

@@ -120,7 +120,7 @@ export async function openSqliteKv(
     options,
   );
   const driver = custom ?? runtimeDriver();
-  const { dirname, resolve } = await import("node:path");
+  const { dirname } = await import("node:path");
   const folder = await import("./database_folder.ts");
   const { JournalGuard, requireJournal } = await import("./journal_guard.ts");
   const { resolveDataPath } = await import("../node/data_path.ts");
@@ -134,7 +134,7 @@ export async function openSqliteKv(
       database = driver(path);
       folder.requireSameFile(path, database);
       setUp(database, path);
-      ensureTempFolder(driver(path), dirname(resolve(path)));
+      ensureTempFolder(driver(path), dirname(absolute));
       const problems = folder.folderProblems(path);
       const checkFiles = folder.guardDatabase(path);
       journal = new JournalGuard(path, "sqlite", driver);

@@ -12,9 +12,7 @@ import type { ForcedGroupPlan, ForcePlan } from "./force_plan.ts";
 export const REVIVAL_WARNING =
   "warning: a group that has moved to another cluster since this data was written serves here again, and both copies accept writes. Delete such groups before clients connect. See docs/runbooks/move-tenant.md";
 
-export function* describeForce(
-  plan: ForcePlan,
-): Generator<string> {
+export function* describeForce(plan: ForcePlan): Generator<string> {
   const { asGroup, directory, groups } = plan;
   yield `${directory}: deployment "${plan.formerDeployment}" ends, "${plan.deployment}" starts`;
   for (const name of plan.successors) {
