@@ -8,7 +8,7 @@
  * @module
  */
 
-/** Returns the longest start of a text that has at most `maxLength`. */
+/** Returns the longest prefix that fits in `maxLength`. */
 export function clip(text: string, maxLength: number): string {
   if (text.length <= maxLength) return text;
   // A boundary depends on only one code point after it.
@@ -18,7 +18,7 @@ export function clip(text: string, maxLength: number): string {
   );
 }
 
-/** Returns the longest end of a text that has at most `maxLength`. */
+/** Returns the longest suffix that fits in `maxLength`. */
 export function clipStart(text: string, maxLength: number): string {
   if (text.length <= maxLength) return text;
   const { index, segment } = findGrapheme(text, text.length - maxLength - 1);

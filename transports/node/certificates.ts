@@ -45,7 +45,7 @@ export function parseCertificates(
  * fails.
  *
  * @param subjects What errors call the two texts.
- * @throws {RangeError} If a text is damaged, or the key is another one's.
+ * @throws {RangeError} If a text is damaged, or the key does not match.
  */
 export function cleanPair(
   given: Readonly<Record<"cert" | "key", string | undefined>>,

@@ -25,7 +25,8 @@ type ClientCredentials = {
 /**
  * Returns credentials in the form that all runtimes read.
  *
- * @throws {RangeError} If a text is damaged, or `cert` or `key` lacks the other.
+ * @throws {RangeError} If a text is damaged, or only one of `cert` and `key`
+ * is set.
  */
 export function cleanCredentials(
   { ca, cert, key }: ClientCredentials,

@@ -105,7 +105,7 @@ export class Guard {
   }
 }
 
-/** Keeps a text that is no token, so that a refusal can say what is wrong. */
+/** Keeps invalid tokens, so that a refusal can say what is wrong. */
 function toProvider(tokens: Tokens): () => readonly string[] {
   const read = typeof tokens === "string" ? () => tokens : tokens;
   return () =>

@@ -11,7 +11,7 @@ import { describeSlip, noSlips, type Slip, SLIPS } from "./slips.ts";
 export interface HostPort {
   /** Host name or IP address, without brackets. */
   readonly host: string;
-  /** Port number, 1 to 65535. */
+  /** Port number, up to 65535. */
   readonly port: number;
 }
 
