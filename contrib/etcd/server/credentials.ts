@@ -8,6 +8,7 @@ import type { TlsCredentials } from "@balsa/raft/transports/tcp";
 import {
   type AccessTokens,
   CREDENTIAL_FILES,
+  parseCertificates,
   ReloadedFiles,
   usage,
 } from "../internal.ts";
@@ -137,8 +138,10 @@ export function certificateEnd(
 }
 
 /** Returns true if two PEM texts have a certificate in common. */
-function overlap(one = "", other = ""): boolean {
-  const parseBodies = (pem: string): string[] =>
-    pem.replace(/\s/g, "").match(/(?<=BEGINCERTIFICATE-----)[^-]+/g) ?? [];
-  return parseBodies(one).some((body) => parseBodies(other).includes(body));
+function overlap(one?: string, other?: string): boolean {
+  if (one === undefined || other === undefined) return false;
+  const others = parseCertificates(other);
+  return parseCertificates(one).some(({ raw }) =>
+    others.some((certificate) => certificate.raw.equals(raw))
+  );
 }
