@@ -10,6 +10,7 @@ export const PATH_SLIPS: readonly Slip[] = [
   ...SLIPS,
   // A program may have appended a file name.
   [/^["'“‘].*["'”’][/\\]/, "includes its quotes"],
+  [/\s[/\\][^/\\]*$/, "has a space at the end of its folder"],
   [/^~([\w-]*[/\\]|$)/, "starts with a ~ that no shell has expanded"],
 ];
 

@@ -71,7 +71,13 @@ describe("A path", () => {
     fc.assert(
       fc.property(path, fc.constantFrom("", "/log.db"), (text, file) => {
         for (
-          const typed of [`"${text}"`, `'${text}'`, `${text}\r`, `~/${text}`]
+          const typed of [
+            `"${text}"`,
+            `'${text}'`,
+            `${text}\r`,
+            `${text} `,
+            `~/${text}`,
+          ]
         ) {
           assertEquals(PATH.safeParse(typed + file).success, false);
         }
