@@ -11,16 +11,19 @@ export type Flags = Readonly<
 >;
 
 /** A word as {@linkcode quoteWords} prints it. */
-const WORD = /(?:[\w.:=/,-]|'[^']*'|\\'|\$'(?:[^'\\]|\\.)*')+/g;
+const WORD = /(?:[\w.:=/,-]|'[^'`]*'|\\'|\$'(?:[^'`\\]|\\[^`])*')+/g;
 
 export function quoteWords(words: readonly string[]): string {
   return words.map((word) => {
     // zsh expands a leading equals sign.
     if (/^(?!=)[\w.:=/,-]+$/.test(word)) return word;
-    // Control characters are printed as escapes, which only $'…' decodes.
-    return escapeControls(word) === word
+    // Only $'…' decodes the escapes of control characters. A backtick is escaped
+    // too, because it would end the command within a message.
+    const escape = (text: string) =>
+      escapeControls(text).replaceAll("`", "\\x60");
+    return escape(word) === word
       ? `'${word.replaceAll("'", `'\\''`)}'`
-      : `$'${escapeControls(word.replace(/['\\]/g, "\\$&"))}'`;
+      : `$'${escape(word.replace(/['\\]/g, "\\$&"))}'`;
   }).join(" ");
 }
 
@@ -58,7 +61,8 @@ export function completeCommands(
   message: string,
   flagsOf: (words: readonly string[]) => Flags,
 ): string {
-  const command = new RegExp(`\`balsa((?: ${WORD.source})+)\``, "g");
+  // A name before a command may open a backtick, which that command must not close.
+  const command = new RegExp(`\`balsa((?: ${WORD.source})+)\`(?!balsa )`, "g");
   return message.replace(command, (_, line: string) => {
     const words: string[] = line.match(WORD) ?? [];
     const end = words.includes("--") ? words.indexOf("--") : words.length;

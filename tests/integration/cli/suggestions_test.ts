@@ -17,6 +17,7 @@ import { requires } from "../../support/requires.ts";
 
 const TEXT = fc.oneof(
   fc.constantFrom("-Qk7v", "--", "--yes", "-1", "007", "a -- b", "`balsa sql`"),
+  fc.constantFrom("`balsa sql '", "`balsa sql $'", "a` `balsa sql"),
   fc.string({
     unit: fc.constantFrom(..."a1 '\"`$-=/\\\n*;!#~é😀\x9b", "$'", "$(a)"),
     minLength: 1,
@@ -26,7 +27,8 @@ const PATH = TEXT.map((text) => `-a${text.replace(/\p{Cc}/gu, " ")}b`);
 const PLAN = { id: "1", group: 7, to: "west", clusterId: 1 };
 
 /** Returns the call that the command at the end of a message makes. */
-function parse(message: string, start = message.indexOf("`balsa")) {
+function parse(message: string) {
+  const start = message.lastIndexOf("`balsa");
   const line = message.slice(start + 1, message.lastIndexOf("`"));
   const { args, given, name } = present(
     parseCommand(BALSA, parseInShell(line), () => {}),
@@ -60,8 +62,9 @@ describe("a printed command", () => {
             [{ stage: "restoring", group: 7 }, "delete", "number:7", {}],
           ] as const
         ) {
-          const text = describePending({ name, ...entry } as CatalogEntry);
-          const advice = present(text).replace(JSON.stringify(name), "");
+          const advice = present(
+            describePending({ name, ...entry } as CatalogEntry),
+          );
           // These commands have no --group.
           assertEquals(parse(repeat({ ...connection, group: "a" }, advice)), {
             name: `groups ${command}`,
