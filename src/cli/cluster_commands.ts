@@ -19,6 +19,7 @@ import {
   changedSchema,
   explanationSchema,
   type GroupBody,
+  type GroupsBody,
   groupsSchema,
   leaderSchema,
   membersSchema,
@@ -287,7 +288,9 @@ export async function createGroup(call: Invocation): Promise<CliExitCode> {
 /** `groups delete` */
 export async function deleteGroup(call: Invocation): Promise<CliExitCode> {
   const [group = ""] = call.args;
-  if (!call.flags.has("yes")) return await showDeletion(call, group);
+  const list = await call.servers.read("/groups", groupsSchema);
+  refuseLostReturn(group, list);
+  if (!call.flags.has("yes")) return showDeletion(call, group, list);
   const query = call.flags.has("force") ? "?force=yes" : "";
   const path = `/groups/${encodeURIComponent(group)}${query}`;
   const done: Describe = () =>
@@ -297,12 +300,31 @@ export async function deleteGroup(call: Invocation): Promise<CliExitCode> {
   return await call.send(path, done, { method: "DELETE" });
 }
 
-async function showDeletion(
+/**
+ * Deno drops carriage returns from the end of each argument, so an attempt to
+ * delete a mistyped name would delete the correct one.
+ */
+function refuseLostReturn(name: string, { groups, pending }: GroupsBody): void {
+  if (!("Deno" in globalThis)) return;
+  // A pending change starts with the name of its group.
+  const start = JSON.stringify(`${name}\r`).slice(0, -1);
+  const isAmbiguous =
+    groups.some(({ selector }) => selector.startsWith(`${name}\r`)) ||
+    pending.some((text) => text.startsWith(`Group ${start}`));
+  if (!isAmbiguous) return;
+  throw new ExitError(
+    EXIT.failed,
+    `Cannot delete group ${
+      JSON.stringify(name)
+    }: another group has this name with a carriage return, which Deno drops from an argument. Run balsa on Node or Bun, or send the admin app DELETE /groups/NAME, with %0D for the carriage return`,
+  );
+}
+
+function showDeletion(
   call: Invocation,
   name: string,
-): Promise<CliExitCode> {
-  const { deployment = "", groups, pending } = await call.servers
-    .read("/groups", groupsSchema);
+  { deployment = "", groups, pending }: GroupsBody,
+): CliExitCode {
   const group = groups.find(({ selector }) => selector === name);
   const changes = pending.filter((text) =>
     text.startsWith(`Group ${JSON.stringify(name)} `) ||

@@ -1,9 +1,10 @@
-/** Runs `balsa` in a container, and with an output that fails. */
+/** Runs `balsa` as a process: in a container, or with an output that fails. */
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import { spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { createServer } from "node:net";
 import { describe, it } from "node:test";
+import { withServer } from "../../support/cli/run.ts";
 import { freePorts } from "../../support/ports.ts";
 import { IN_CONTAINER, requires } from "../../support/requires.ts";
 import { TestProcess } from "../../support/e2e/process.ts";
@@ -15,6 +16,45 @@ function start(script: string, ...args: string[]): TestProcess {
 }
 
 describe("balsa", () => {
+  it(
+    "does not delete another group if Deno drops a carriage return",
+    requires("linux"),
+    async () => {
+      const deleted: unknown[] = [];
+      const group = {
+        group: 1,
+        leader: 1,
+        members: [],
+        voters: [],
+        bytes: 0,
+        writesPerSecond: 0,
+        problems: [],
+      };
+      const groups = ["acm", "acme", "acme\r"].map((selector) => ({
+        ...group,
+        selector,
+      }));
+      await withServer(({ method, url }, response) => {
+        if (method === "DELETE") deleted.push(url);
+        response.end(JSON.stringify({ groups, pending: [] }));
+      }, async (address) => {
+        for (const name of ["acme\r", "acm"]) {
+          await using client = start(
+            'exec "$@"',
+            "groups",
+            "delete",
+            name,
+            "--yes",
+            `--endpoint=${address}`,
+          );
+          const { err } = await client.end();
+          assertEquals(err.includes("carriage return"), name !== "acm", err);
+        }
+      });
+      assertEquals(deleted, ["/groups/acm"]);
+    },
+  );
+
   for (const [signal, code] of [["INT", 130], ["TERM", 143]] as const) {
     it(
       `exits on SIG${signal} as PID 1`,
