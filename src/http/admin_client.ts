@@ -108,7 +108,7 @@ export function parseMemberError(body: string): MemberError | undefined {
  */
 function cleanHeader(name: string, value: string): string {
   if (/^[\t -~\x80-\xff]*[\r\n]*$/.test(value)) {
-    return value.replace(/[\r\n]+$/, "");
+    return value.trimEnd();
   }
   const subject = `Cannot send a request: the header ${name}`;
   if (/^bearer /i.test(value)) {
