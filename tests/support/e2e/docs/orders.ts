@@ -4,6 +4,7 @@ import { json } from "node:stream/consumers";
 import { crc32 } from "node:zlib";
 import {
   type CommittedCommand,
+  parseListenAddress,
   runAutopilot,
   type SnapshotSource,
   type StateMachine,
@@ -116,7 +117,7 @@ app.get(
   async (c) => c.text(await member.read(Number(c.req.param("id")))),
 );
 
-const { hostname, port } = new URL(env.HTTP_URL);
-const server = Deno.serve({ hostname, port: Number(port) }, app.fetch);
+const { hostname, port } = parseListenAddress(env.HTTP_URL);
+const server = Deno.serve({ hostname, port }, app.fetch);
 shutDownOnSignal(member, { close: () => server.shutdown(), drainMs: 0 });
 console.log("ready");
