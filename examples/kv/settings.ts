@@ -7,6 +7,7 @@ import process from "node:process";
 import { parseArgs } from "node:util";
 import { splitList } from "@balsa/raft";
 import * as z from "zod";
+import { unquote } from "./tokens.ts";
 
 const count = z.string().regex(/^\d+$/, "expected a number").transform(Number);
 const address = z.string().refine(
@@ -19,7 +20,7 @@ const time = z.string().regex(/^\d+(m?s)?$/, "expected a time: 500ms or 5s")
 /** Becomes the file's content. An empty file must not switch off a protection. */
 const file = z.string().transform((path) => readFileSync(path, "utf8").trim())
   .pipe(z.string().min(1, "the file is empty"));
-const token = file.pipe(
+const token = file.transform(unquote).pipe(
   z.string().refine((text) => !text.includes("\0"), {
     error: "the file is not UTF-8 text",
     abort: true,

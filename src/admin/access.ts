@@ -4,7 +4,7 @@
  * @module
  */
 import { describeRefusal } from "../codec/kinds/slips.ts";
-import { isToken, TOKENS } from "../codec/kinds/token.ts";
+import { isToken, TOKENS, unquoteToken } from "../codec/kinds/token.ts";
 import { HttpError } from "./http_error.ts";
 
 /** The tokens that a server accepts. */
@@ -46,7 +46,7 @@ export function hasAccess(
     return false;
   }
   const { admin, client } = tokens;
-  const sent = BEARER.exec(authorization)?.[1] ?? "";
+  const sent = unquoteToken(BEARER.exec(authorization)?.[1] ?? "");
   return includes(admin, sent) ||
     (need === "client" || admin === undefined) && includes(client, sent);
 }
@@ -105,11 +105,13 @@ function includes(
   sent: string,
 ): boolean {
   // A missing environment variable can put `undefined` or "" into the list.
-  return (tokens?.() ?? []).filter(isToken).filter((token) => {
-    let difference = token.length ^ sent.length;
-    for (let at = 0; at < sent.length; at++) {
-      difference |= sent.charCodeAt(at) ^ token.charCodeAt(at % token.length);
-    }
-    return difference === 0;
-  }).length > 0;
+  return (tokens?.() ?? []).filter(isToken).map(unquoteToken).filter(
+    (token) => {
+      let difference = token.length ^ sent.length;
+      for (let at = 0; at < sent.length; at++) {
+        difference |= sent.charCodeAt(at) ^ token.charCodeAt(at % token.length);
+      }
+      return difference === 0;
+    },
+  ).length > 0;
 }

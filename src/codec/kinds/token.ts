@@ -32,3 +32,11 @@ export const TOKENS: z.ZodMiniType<readonly string[], unknown> = confidential(
 export function isToken(value: unknown): value is string {
   return typeof value === "string" && TOKEN.test(value);
 }
+
+/**
+ * Returns the form in which servers compare a token. Some readers of an
+ * environment file keep the quotes around a value, and others drop them.
+ */
+export function unquoteToken(token: string): string {
+  return /^(["'])(.{8,})\1$/.exec(token)?.[2] ?? token;
+}

@@ -68,6 +68,22 @@ describe("The admin app", () => {
   before(() => cluster.start(1));
   after(() => cluster.stop());
 
+  it("treats a token with and without quotes as the same", async () => {
+    const statusOf = async (token: string, sent: string) => {
+      const headers = { authorization: `Bearer ${sent}` };
+      return (await appWith({ token }).request("/status", { headers })).status;
+    };
+    const forms = [TOKEN, `"${TOKEN}"`, `'${TOKEN}'`];
+    for (const token of forms) {
+      for (const sent of forms) assertEquals(await statusOf(token, sent), 200);
+      for (const sent of ['""', `"${TOKEN}`, `"${TOKEN}'`, `"${READER}"`]) {
+        assertEquals(await statusOf(token, sent), 401);
+      }
+    }
+    assertEquals(await statusOf('"123456"', '"123456"'), 200);
+    assertEquals(await statusOf('"123456"', "123456"), 401);
+  });
+
   it("refuses a request whose token is revoked before its body arrives", async () => {
     for (const path of ["/members", "/leader", "/data/repair", "/data/call"]) {
       let tokens = [TOKEN];

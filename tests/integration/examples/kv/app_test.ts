@@ -664,12 +664,21 @@ describe("The example's access rules", () => {
     "require the token on every data route",
     onMembers(async ({ call }) => {
       for (const line of DATA_ROUTES) {
-        for (const headers of [{}, bearer("wrong-token"), bearer("!")]) {
+        for (
+          const headers of [
+            {},
+            bearer("wrong-token"),
+            bearer("!"),
+            bearer('""'),
+          ]
+        ) {
           await assertError(call(line, { headers }), 401, "unauthorized");
         }
       }
       for (const token of Object.values(tokens)) {
-        await json(call("PUT /kv/a", { headers: bearer(token) }));
+        for (const sent of [token, `"${token}"`, `'${token}'`]) {
+          await json(call("PUT /kv/a", { headers: bearer(sent) }));
+        }
       }
       await json(call("GET /healthz"));
       await json(call("GET /readyz"));
