@@ -7,6 +7,7 @@
  *
  * @module
  */
+import { adviseOnQuotes } from "../../src/codec/kinds/secret.ts";
 import type { ProtocolRange } from "../../src/codec/minor_release.ts";
 import type { Accept, Control, Hello } from "../../src/codec/wire_control.ts";
 import {
@@ -148,7 +149,8 @@ async function proveSecret(
     return secretChannels.add(records, secret);
   } catch (error) {
     reader.dispose();
-    throw error;
+    if (!(error instanceof WrongSecretError)) throw error;
+    throw new WrongSecretError(error.message + adviseOnQuotes([secret]));
   }
 }
 
@@ -196,7 +198,8 @@ async function nextResponse(reader: FrameReader): Promise<Frame> {
   }
   if (frame.kind !== FRAME_KIND.refusal) return frame;
   const { code, message } = decodeControl("refusal", frame.body);
-  throw new HandshakeError(`${code}: ${message}`);
+  const Refused = code === "wrongSecret" ? WrongSecretError : HandshakeError;
+  throw new Refused(`${code}: ${message}`);
 }
 
 function expectResponse<Kind extends "accept" | "address">(

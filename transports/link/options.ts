@@ -6,7 +6,7 @@
 import * as z from "zod/mini";
 import { ADDRESS } from "../../src/codec/kinds/address.ts";
 import { cleanValue } from "../../src/codec/kinds/confidential.ts";
-import { SECRETS } from "../../src/codec/kinds/secret.ts";
+import { adviseOnQuotes, SECRETS } from "../../src/codec/kinds/secret.ts";
 import {
   callback,
   type OptionShape,
@@ -187,7 +187,7 @@ export interface LinkConfig
   readonly clock: TimerClock;
   /** Returns the current secrets. Throws if they are not valid. */
   readonly secrets: (() => readonly string[]) | undefined;
-  /** Ends the reason for a `wrongSecret`, if the user has not chosen the secret. */
+  /** Ends the reason for a `wrongSecret` with its likely cause on this host. */
   readonly secretAdvice?: () => string;
 }
 
@@ -273,7 +273,7 @@ export function resolveLinkOptions(
   });
   parseOptions(CONFIGURING, relations, { ...parsed, tuning });
   if (typeof parsed.listen === "string") checkListenAddress(parsed.listen);
-  return { ...parsed, ...tuning, clock, secrets: resolveSecrets(options) };
+  return { ...parsed, ...tuning, clock, ...resolveSecrets(options) };
 }
 
 /**
@@ -305,12 +305,17 @@ function checkListenAddress(listen: string): void {
 }
 
 /** Validates the secrets now and every time they are read. */
-function resolveSecrets(options: LinkOptions): LinkConfig["secrets"] {
-  if (!("secret" in options)) return undefined;
+function resolveSecrets(
+  options: LinkOptions,
+): Pick<LinkConfig, "secrets" | "secretAdvice"> {
+  if (!("secret" in options)) return { secrets: undefined };
   const { secret } = options;
   const read = typeof secret === "function" ? secret : () => secret;
-  checkSecrets(read());
-  return () => checkSecrets(read());
+  let latest = checkSecrets(read());
+  return {
+    secrets: () => latest = checkSecrets(read()),
+    secretAdvice: () => adviseOnQuotes(latest),
+  };
 }
 
 /** The error messages must not contain the secrets. */

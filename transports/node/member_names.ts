@@ -7,19 +7,26 @@ import type { X509Certificate } from "node:crypto";
 import { isIP } from "node:net";
 import { checkServerIdentity } from "node:tls";
 import * as z from "zod/mini";
+import { commaList } from "../../src/codec/kinds/list.ts";
 
 /** Returns true for an IP address, a host name or `*.DOMAIN`. */
 function isMemberName(name: string): boolean {
   return isIP(name) !== 0 || /^(\*\.)?[\w-][\w.-]*$/.test(name);
 }
 
+/** Trims a name, and removes the brackets around an IPv6 address. */
+function cleanName(name: string): string {
+  return name.trim().replace(/^\[(.*:.*)\]$/, "$1");
+}
+
 /** The schema of the option `memberNames`. */
 export const MEMBER_NAMES: z.ZodMiniOptional<
-  z.ZodMiniType<string[], string[]>
+  z.ZodMiniType<string[], readonly string[]>
 > = z
   .optional(
-    z.array(
+    commaList(
       z.string().check(
+        z.overwrite(cleanName),
         z.refine(isMemberName, "a host name, an IP address or *.DOMAIN"),
       ),
     ).check(z.minLength(1)),

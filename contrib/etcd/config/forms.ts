@@ -140,7 +140,13 @@ export const hostNames = form(list(z.string().regex(/^[\w.-]+$/)), {
 });
 
 export const memberNames = form(
-  list(z.union([z.ipv6(), z.string().regex(/^(\*\.)?[\w-][\w.-]*$/)])),
+  list(
+    z.union([
+      z.ipv6(),
+      z.string().regex(/^\[[\da-f.]*:[\da-f:.]+\]$/i),
+      z.string().regex(/^(\*\.)?[\w-][\w.-]*$/),
+    ]),
+  ),
   {
     value: "NAME,…",
     expected: "host names, IP addresses or *.DOMAIN, without ports",

@@ -34,3 +34,10 @@ export const SECRETS: z.ZodMiniType<readonly string[], unknown> = confidential(
     return refuse(`has ${sizes.length > 1 ? "a value of " : ""}${bytes} bytes`);
   },
 );
+
+/** Ends the reason for a `wrongSecret`. Empty if no secret is quoted. */
+export function adviseOnQuotes(secrets: readonly string[]): string {
+  return secrets.some((secret) => /^["'“‘].*["'”’]$/.test(secret.trim()))
+    ? ". The likely cause is that this host's `secret` includes its quotes, which `docker --env-file` keeps. Remove them on all members"
+    : "";
+}

@@ -19,7 +19,9 @@ import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 import { SECRET_FOR_TLS } from "../../../support/transports/tls_secret.ts";
 
 const OPENSSL = requires("openssl");
-const MEMBER_NAMES = ["127.0.0.1", "DB.corp.test", "*.kv.corp.test"];
+const MEMBER_NAMES = "127.0.0.1\r, DB.corp.test, [::1], *.kv.corp.test,".split(
+  ",",
+);
 
 /** What a stranger has, the name that it claims, and its `subjectAltName`. */
 const STRANGERS = [
@@ -155,7 +157,9 @@ for (const Transport of [TcpTransport, HttpTransport]) {
         "`tls`",
       );
       for (
-        const memberNames of [undefined, [], ["*"], ["a:9001"], ["kv-*.test"]]
+        const memberNames of [undefined, [], ["*"], [""], ["[a]"], ["a:9001"], [
+          "kv-*.test",
+        ]]
       ) {
         const create = () => new Transport({ tls: HOSTS.host, memberNames });
         assertThrows(create, Error, "memberNames");

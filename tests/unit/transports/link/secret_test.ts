@@ -165,6 +165,25 @@ describe("A host with a shared secret", () => {
     await close(target, unknownPeer);
   });
 
+  it("names its quotes as the likely cause, whichever host dials", async () => {
+    const [plain, quoted] = [
+      await host(),
+      await host({ secret: `"${SECRET}"` }),
+    ];
+    const reasons = [
+      await rejection(quoted, plain.address),
+      await rejection(plain, quoted.address),
+      quoted.refusals[0]?.reason,
+      plain.refusals[0]?.reason,
+    ];
+    assertEquals(
+      reasons.map((reason) => reason?.includes("includes its quotes")),
+      [true, false, true, false],
+    );
+    assert(!reasons.join().includes(SECRET));
+    await close(plain, quoted);
+  });
+
   it("and a host without a secret refuse each other and report the reason", async () => {
     const [target, unknownPeer] = [
       await host(),
