@@ -53,7 +53,12 @@ export function prepareServer(
 ): (host: GroupHost) => Promise<() => Promise<void>> {
   const settings = parseAdminOptions({ ...options, group });
   const where = parseHostPort(`${given}`.trim());
-  if (where === undefined || where.port === 0) {
+  if (where?.port === 0) {
+    throw new RangeError(
+      "Cannot start a member: admin.listen has port 0, expected a fixed port that clients can find",
+    );
+  }
+  if (where === undefined) {
     throw new RangeError(
       `Cannot start a member: admin.listen ${describeBadAddress(`${given}`)}`,
     );

@@ -50,6 +50,9 @@ export async function showData(call: Invocation): Promise<CliExitCode> {
     bytes,
     indexes: indexes?.map((index) => index.name),
   }));
+  const hasFields = all.some(({ name, rowCount }) =>
+    name === "$fields" && rowCount !== 0
+  );
   if (call.form === "json") {
     call.io.out(tables.map((table) => JSON.stringify(table)));
   } else {
@@ -59,10 +62,10 @@ export async function showData(call: Invocation): Promise<CliExitCode> {
     }));
     const extra = (["size", "indexes"] as const)
       .filter((column) => rows.some((row) => row[column]));
-    call.io.out([...formatRows(["table", "rows", ...extra], rows), ""]);
+    call.io.out(formatRows(["table", "rows", ...extra], rows));
+    if (hasFields) call.io.out("");
   }
-  if (!all.some(({ name }) => name === "$fields")) return EXIT.ok;
-  return await printRows(call, reader, "$fields");
+  return hasFields ? await printRows(call, reader, "$fields") : EXIT.ok;
 }
 
 /** `timers` */

@@ -6,7 +6,7 @@
  */
 import { parseHostPort } from "../codec/kinds/address.ts";
 import { splitList } from "../codec/kinds/list.ts";
-import { PATH, PATH_SLIPS } from "../codec/kinds/path.ts";
+import { findPathSlip, PATH, PATH_SLIPS } from "../codec/kinds/path.ts";
 import { describeSlip, SLIPS } from "../codec/kinds/slips.ts";
 import { isWebSocketUrl } from "../util/websocket_url.ts";
 import { usage } from "./exit.ts";
@@ -19,6 +19,9 @@ const COUNT: Form = [(text) => /^\d{1,15}$/.test(text), "a whole number"];
 /** Any text but an empty one, because stored names may have slips. */
 const TEXT: Form = [() => true, "some text"];
 const ANY_PATH: Form = [(text) => PATH.safeParse(text).success, "a path"];
+
+/** Flags whose value may be the credential itself, passed by mistake. */
+const CREDENTIAL_FLAG = /^--(.*(token|secret)-file|ca|cert|cert-key)$/;
 
 /** Any other placeholder accepts any string, even an empty one. */
 const FORMS: Readonly<Partial<Record<string, Form>>> = {
@@ -75,6 +78,9 @@ export function checkForm(
   if (value === "") throw usage(`Cannot use ${what}: it is empty`);
   const [has, expected] = form;
   if (has(value)) return;
+  if (CREDENTIAL_FLAG.test(what)) {
+    throw usage(`Cannot use ${what}: its path ${findPathSlip(value)}`);
+  }
   const slip = describeSlip(value, form === ANY_PATH ? PATH_SLIPS : SLIPS);
   throw usage(
     `Cannot use ${what}: it is ${slip ?? `"${value}"`}, expected ${expected}`,

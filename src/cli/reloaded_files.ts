@@ -4,6 +4,7 @@
  * @module
  */
 import { readFileSync, statSync } from "node:fs";
+import { findPathSlip } from "../codec/kinds/path.ts";
 import { messageOf } from "../contracts/errors.ts";
 import { isObject } from "../util/is_object.ts";
 
@@ -108,6 +109,8 @@ function readFirst(
   } catch (error) {
     const { code, name } = isObject(error) ? error : {};
     const file = all.length === 1 ? "The file" : `File ${index + 1}`;
-    throw new Error(`${file} cannot be read (${code ?? name})`);
+    const slip = findPathSlip(path);
+    const cause = slip === undefined ? "" : `: its path ${slip}`;
+    throw new Error(`${file} cannot be read (${code ?? name})${cause}`);
   }
 }

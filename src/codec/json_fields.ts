@@ -4,12 +4,13 @@
  * @module
  */
 import { clip } from "../util/clip.ts";
+import { parseOrNull } from "../util/parse_json.ts";
 
 const MAX_SHOWN_LENGTH = 40;
 
 /** Describes the first field that an object has twice. Takes linear time. */
 export function findRepeatedField(json: string): string | undefined {
-  const objects: Set<string>[] = [];
+  const objects: Set<unknown>[] = [];
   let isInString = false;
   let [start, end] = [0, 0];
   for (let at = 0; at < json.length; at++) {
@@ -24,11 +25,14 @@ export function findRepeatedField(json: string): string | undefined {
     else if (char === "}") objects.pop();
     else if (char === ":") {
       const [fields, name] = [objects.at(-1), json.slice(start, end)];
-      if (fields === undefined) return undefined;
-      if (fields.has(name)) {
+      const key = name.includes("\\") ? parseOrNull(`"${name}"`) : name;
+      if (fields === undefined || key === null) return undefined;
+      // Malformed text must not make us decode one name many times.
+      start = end;
+      if (fields.has(key)) {
         return `the field "${clip(name, MAX_SHOWN_LENGTH)}" is repeated`;
       }
-      fields.add(name);
+      fields.add(key);
     }
   }
   return undefined;

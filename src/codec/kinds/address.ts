@@ -46,11 +46,16 @@ export function formatHostPort({ host, port }: HostPort): string {
   return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
-/** Returns why a text is not `host:port`, to follow its subject. */
-export function describeBadAddress(text: string): string {
-  const hint = /^[\da-f]*:[\da-f]*:[\da-f:.]*$/i.test(text)
+/** Follows the expected form, if `text` has an IPv6 address without brackets. */
+export function adviseOnBrackets(text: string): string {
+  return /^(\w+:\/\/)?[\da-f]*:[\da-f]*:[\da-f:.]*(\/|$)/i.test(text)
     ? ' with an IPv6 address in brackets, such as "[::1]:9000"'
     : "";
+}
+
+/** Returns why a text is not `host:port`, to follow its subject. */
+export function describeBadAddress(text: string): string {
+  const hint = adviseOnBrackets(text);
   const slip = text && describeSlip(text, ADDRESS_SLIPS);
   return `is ${slip || `"${redactUrls(text)}"`}, expected "host:port"${hint}`;
 }

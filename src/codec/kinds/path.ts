@@ -14,6 +14,11 @@ export const PATH_SLIPS: readonly Slip[] = [
   [/^~([\w-]*[/\\]|$)/, "starts with a ~ that no shell has expanded"],
 ];
 
+/** Returns a path's slip without the path, which may be a credential. */
+export function findPathSlip(path: string): string | undefined {
+  return PATH_SLIPS.find(([pattern]) => pattern.test(path))?.[1];
+}
+
 /**
  * Refuses a slip and never cleans it: the file system accepts all of them, so
  * the data may be at the path as it was given.

@@ -1,9 +1,15 @@
 /** Tests how files with tokens and certificates are reloaded. */
-import { assertEquals, assertStringIncludes } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertStringIncludes,
+  assertThrows,
+} from "@std/assert";
 import { rmSync, statSync, utimesSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, it } from "node:test";
 import { ReloadedFiles } from "../../../src/cli/reloaded_files.ts";
+import { balsa } from "../../support/cli/run.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const directory = temporaryDirectory();
@@ -13,6 +19,22 @@ function write(name: string, text: string): string {
   writeFileSync(path, text);
   return path;
 }
+
+it("A slip in the path of a credential is named without the path", async () => {
+  const slips = { "hidden\r": "carriage return", '"hidden"': "its quotes" };
+  for (const [path, cause] of Object.entries(slips)) {
+    const open = () =>
+      new ReloadedFiles({ paths: [path], parse: String, log() {} });
+    const messages = [assertThrows(open, Error).message];
+    for (const flag of ["--token-file", "--ca", "--cert", "--cert-key"]) {
+      messages.push((await balsa("ready", flag, path)).err);
+    }
+    for (const message of messages) {
+      assertStringIncludes(message, cause);
+      assert(!message.includes("hidden"), message);
+    }
+  }
+});
 
 describe("ReloadedFiles", () => {
   it("reloads changed files after a second, and keeps the old value if they are invalid", () => {

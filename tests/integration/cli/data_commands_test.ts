@@ -377,3 +377,13 @@ describe("balsa release accept", () => {
     });
   });
 });
+
+it("balsa data ends with the tables if the machine has no fields", async () => {
+  await using cluster = await startTestCluster(defineMachine({
+    state: { notes: new Table({ key: z.string(), row: z.string() }) },
+    commands: { add: { run: ({ notes }) => void notes.set("a", "b") } },
+  }));
+  const out = await operate(cluster.member(1), "data");
+  assertMatch(out, /^notes +0/m);
+  assert(!out.includes("KEY"), out);
+});

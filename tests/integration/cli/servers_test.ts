@@ -7,6 +7,12 @@ import { HOSTS } from "../../support/certificates.ts";
 import { withServer } from "../../support/cli/run.ts";
 
 describe("CLI requests", () => {
+  it("need brackets around an IPv6 address, and say so", () => {
+    for (const endpoints of ["::1:80", "::1:80/admin", "http://::1:80/admin"]) {
+      assertThrows(() => new Servers({ endpoints }), ExitError, "in brackets");
+    }
+  });
+
   const { ca, cert, key } = HOSTS.host;
   for (const tls of [{ ca }, { cert, key }]) {
     it(`never use plain HTTP with ${Object.keys(tls)[0]}`, async () => {

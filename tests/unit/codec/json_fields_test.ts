@@ -22,3 +22,12 @@ it("A field counts as repeated only within one object", () =>
     }),
     { seed: 1 },
   ));
+
+it("A field counts as repeated however it is escaped", () => {
+  assertEquals(
+    findRepeatedField('{"a":1,"\\u0061":2}'),
+    'the field "\\u0061" is repeated',
+  );
+  assertEquals(findRepeatedField('{"a":1,"\\\\u0061":2}'), undefined);
+  assertEquals(findRepeatedField('{"\\x":1,"\\y":2}'), undefined);
+});

@@ -228,6 +228,11 @@ describe("startMember() with the option admin", () => {
     const listen = await freeAddress();
     await assertRejects(() => start({ listen, token: undefined }), TypeError);
     await assertRejects(() => start({ listen: "8001" }), RangeError, "listen");
+    await assertRejects(
+      () => start({ listen: "127.0.0.1:0" }),
+      RangeError,
+      "port 0",
+    );
     const member = await start({ listen });
     await assertRejects(() => start({ listen }), RaftError, listen);
     await member.stop();
