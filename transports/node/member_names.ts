@@ -16,7 +16,7 @@ function isMemberName(name: string): boolean {
 
 /** Trims a name, and removes the brackets around an IPv6 address. */
 function cleanName(name: string): string {
-  return name.trim().replace(/^\[(.*:.*)\]$/, "$1");
+  return name.trim().replace(/^\[([^:]*:.*)\]$/, "$1");
 }
 
 /** The schema of the option `memberNames`. */

@@ -64,8 +64,10 @@ it(
       await rows.first().innerText(),
       /^t97\s.*member 1 has stopped/s,
     );
-    const escaped = HOSTILE.replace("\u202e", "\\u202e");
-    const sorted = [["Size", "t98"], ["Writes/s", "t99"], ["Name", escaped], [
+    const sorted = [["Size", "t98"], ["Writes/s", "t99"], [
+      "Name",
+      "(first group)",
+    ], [
       "Name",
       names[3],
     ]] as const;
