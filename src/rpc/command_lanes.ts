@@ -142,7 +142,12 @@ class Lane {
     const last = this.#entries.at(-1);
     const isJoining = canJoin && last !== undefined && !last.place;
     const requests = split(isJoining ? [...last.calls, ...calls] : calls);
-    if (isJoining) last.calls = requests.shift() ?? last.calls;
+    if (isJoining) {
+      const [first] = last.calls;
+      last.calls = requests.shift() ?? last.calls;
+      // If the first call was aborted, the request has a new deadline.
+      if (last.calls[0] !== first) last.wake();
+    }
     this.#splice(this.#entries.length, 0, requests);
   }
 

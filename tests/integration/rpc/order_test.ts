@@ -247,6 +247,33 @@ for (const kind of ["sharing", "client"] as const) {
   });
 }
 
+describe("A command that joins an aborted one in the queue", () => {
+  test("ends at its own deadline", async (world) => {
+    const { add } = world.sharing({
+      fetch: () => new Promise(() => {}),
+    }).commands;
+    const stuck = [failure(add(1, { timeoutMs: 9_000 }))];
+    // Once the window is full, commands wait in the queue.
+    while (stuck.length < 110) {
+      await sleep(1);
+      stuck.push(failure(add(1, { timeoutMs: 9_000 })));
+    }
+    await sleep(1);
+    const end = new AbortController();
+    const aborted = add(1, { signal: end.signal, timeoutMs: 5_000 }).catch(
+      () => {},
+    );
+    await sleep(10);
+    end.abort();
+    const brief = failure(add(1, { timeoutMs: 100 }));
+    assertEquals(
+      await Promise.race([brief, sleep(500)]),
+      "timeout notAppended",
+    );
+    await Promise.all([aborted, ...stuck]);
+  }, DEFAULTS);
+});
+
 describe("The commands of a request that has failed", () => {
   test(
     "are not overtaken by the next request if only the first has run",
