@@ -255,10 +255,10 @@ describe("A command that joins an aborted one in the queue", () => {
     const stuck = [failure(add(1, { timeoutMs: 9_000 }))];
     // Once the window is full, commands wait in the queue.
     while (stuck.length < 110) {
-      await sleep(1);
+      await sleep(10);
       stuck.push(failure(add(1, { timeoutMs: 9_000 })));
     }
-    await sleep(1);
+    await sleep(10);
     const end = new AbortController();
     const aborted = add(1, { signal: end.signal, timeoutMs: 5_000 }).catch(
       () => {},
