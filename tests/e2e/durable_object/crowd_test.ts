@@ -14,6 +14,8 @@ const script = await bundleWorker(
 it("serves 3,000 queries beside 4,000 live queries", async () => {
   await using edge = new Workerd(script);
   assertEquals(await edge.json("/crowd"), [0, 1]);
+  const peak = await edge.json("/peak");
+  assert(peak < 1_000, `${peak} timers`);
 });
 
 it("sets no platform timer per stream or call of remote clients", async () => {

@@ -1,8 +1,10 @@
 /** One object that serves `rpcApp`, and counts the timers that it has set. */
 import { defineMachine } from "../../../mod.ts";
 import { durableGroup } from "../../../src/durable_object/mod.ts";
-import { connect } from "../../../src/rpc/client.ts";
+import { hostClock } from "../../../src/host/engine/host_clock.ts";
+import { createHttpClient } from "../../../src/rpc/http_client.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
+import { systemClock } from "../../../src/util/clock.ts";
 
 interface Env {
   readonly MEMBER: {
@@ -44,11 +46,16 @@ export class Member extends group.Member {
 
   /**
    * Returns the distinct results of 3,000 queries beside 4,000 live ones. The
-   * clients run here, to save sockets, and take one timer for each.
+   * clients run here, to save sockets. They share a timer, so that only the
+   * member's timers count toward the limit.
    */
   async crowd(): Promise<number[]> {
+    const clock = hostClock(systemClock(), console.error);
     const newClient = (caller: number) =>
-      connect<NewCounter>("http://object", {
+      createHttpClient({
+        addresses: ["http://object"],
+        clock,
+        sharing: "none",
         headers: { caller: `${caller}` },
         fetch: (url, init) => this.fetch(new Request(url, init)),
       });
