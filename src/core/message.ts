@@ -145,6 +145,18 @@ export interface AppendEntries extends MessageHeader {
    * index. 0 if the receiver has entries from another leader of this term.
    */
   readonly sentThrough?: LogIndex | undefined;
+  /**
+   * Present if this append stands in for a heartbeat: the leader's time in
+   * milliseconds. Such an append needs no acknowledgement if it has no entries.
+   */
+  readonly sentAt?: number | undefined;
+  /** Sent with `sentAt`. See {@linkcode Heartbeat.echoedTimestamp}. */
+  readonly echoedTimestamp?: number | undefined;
+  /**
+   * Present if this append commits the leader's whole log, and also stands in for
+   * {@linkcode Quiesce}.
+   */
+  readonly quiesce?: true | undefined;
 }
 
 /**
@@ -171,6 +183,10 @@ export interface AppendEntriesResponse extends MessageHeader {
   readonly hintTerm: Term;
   /** Present if the rejected append has {@linkcode AppendEntries.recheck}. */
   readonly recheck?: true | undefined;
+  /** The {@linkcode AppendEntries.sentAt} of the accepted append. */
+  readonly sentAt?: number | undefined;
+  /** Sent with `sentAt`. See {@linkcode HeartbeatResponse.timestamp}. */
+  readonly timestamp?: number | undefined;
 }
 
 /**

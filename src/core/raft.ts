@@ -51,6 +51,22 @@ export interface RawNodeOptions {
   /** Returns random numbers, uniform in [0, 1). */
   readonly random: () => number;
   /**
+   * Lets a leader save heartbeats while its host is crowded.
+   *
+   * @ignore
+   */
+  readonly host?: {
+    /**
+     * Whether the host has so many awake members that their heartbeats are a
+     * burden. A leader then waits briefly for the responses to one heartbeat
+     * before it sends the next. Unless `quiesceTicks` is 0, it also quiesces as
+     * soon as its work is done, and a write wakes it without heartbeats.
+     */
+    readonly isCrowded: boolean;
+    /** Reads the clock of `tick`. */
+    now(): number;
+  } | undefined;
+  /**
    * Copied into the first entry of each term that this member leads.
    *
    * @ignore
@@ -110,8 +126,8 @@ export class Raft {
   /** Ticks since the last heartbeat. Counted only on a leader. */
   heartbeatElapsed = 0;
   /**
-   * Time of the last tick on a monotonic clock, in whole milliseconds. Rounded
-   * down and never decreasing; 0 without a clock.
+   * Time of the last tick or quiet wake-up on a monotonic clock, in whole
+   * milliseconds. Rounded down and never decreasing; 0 without a clock.
    */
   now = 0;
   /** The timestamp for responses to heartbeats; see `RawNode.step`. */
@@ -185,6 +201,8 @@ export class Raft {
   /** Responses to proposals that this member forwarded. */
   forwardResponses: ProposeResponse[] = [];
 
+  readonly host: NonNullable<RawNodeOptions["host"]>;
+
   #lastLoadId = 0;
   readonly #random: () => number;
   readonly #offer: { readonly historyId?: string };
@@ -202,6 +220,7 @@ export class Raft {
     this.config = resolveConfig(options.config ?? {});
     this.profile = resolveProfile(this.config);
     this.#random = options.random;
+    this.host = options.host ?? { isCrowded: false, now: () => 0 };
     this.#offer = historyId === undefined ? {} : { historyId };
     this.log = new RaftLog(restored, this.config);
     const known = restored.conf;

@@ -16,6 +16,7 @@
 import { assertInvariant, assertOrder } from "./invariant.ts";
 import type { ReadRequest } from "./state/reads.ts";
 import type {
+  AppendEntriesResponse,
   HeartbeatResponse,
   RequestPreVote,
   RequestVote,
@@ -148,6 +149,9 @@ function isLoneVoter(raft: Raft): boolean {
 export function broadcastHeartbeat(raft: Raft, round: number): void {
   assertInvariant(raft.role === "leader", "only a leader may send heartbeats");
   raft.quiescence.heartbeatAt = raft.now;
+  // Heartbeats wake the followers, and lead to appends that need a response (H32).
+  raft.quiescence.asked.clear();
+  raft.quiescence.quietTicks = 0;
   const certainAt = ledAt(raft);
   for (const id of raft.tracker.members) {
     if (id === raft.id) continue;
@@ -155,7 +159,6 @@ export function broadcastHeartbeat(raft: Raft, round: number): void {
     if (progress === undefined) continue;
     // Never let a member commit beyond what it is known to have (H28).
     const commitIndex = Math.min(progress.countedIndex, raft.log.commitIndex);
-    progress.timestamps.reach(certainAt);
     raft.send(raft.withOutline({
       type: "heartbeat",
       from: raft.id,
@@ -165,10 +168,19 @@ export function broadcastHeartbeat(raft: Raft, round: number): void {
       round,
       sentAt: raft.now,
       leaderCommit: raft.log.commitIndex,
-      echoedTimestamp: progress.timestamps.value,
+      echoedTimestamp: echoFor(progress, certainAt),
     }, progress));
     progress.sentCommit = commitIndex;
   }
+}
+
+/**
+ * Returns a member's newest timestamp that arrived before `certainAt`, the result
+ * of {@linkcode ledAt}.
+ */
+export function echoFor({ timestamps }: Progress, certainAt: number): number {
+  timestamps.reach(certainAt);
+  return timestamps.value;
 }
 
 /**
@@ -275,12 +287,13 @@ function quorumTime(
 }
 
 /**
- * Records the send time of the answered heartbeat, and the member's timestamp.
+ * Records the send time of the answered heartbeat or quiet append, and the member's
+ * timestamp.
  */
 export function recordResponseTime(
   raft: Raft,
   progress: Progress,
-  { sentAt, timestamp = 0 }: HeartbeatResponse,
+  { sentAt = 0, timestamp = 0 }: AppendEntriesResponse | HeartbeatResponse,
 ): void {
   // `sentAt` is 0 if the leader has no clock, or if the message is a ping
   // instead of a response to a heartbeat.

@@ -183,6 +183,7 @@ const DIMENSIONS: readonly Dimension[] = [
     shorter(faults.shapes).map((shapes) => ({ faults: { shapes } })),
   () => [{ protocol: { kinds: [] } }],
   () => [{ host: { hibernateMs: 0 } }, { host: { idleMs: 0 } }],
+  () => [{ host: { isCrowded: false } }],
   () => [{ host: { witnessCount: 0 } }],
   () => [{ host: { hasSmallQuotas: false } }],
   () => [{ host: { sharedBytes: 0 } }],

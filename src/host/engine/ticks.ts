@@ -85,6 +85,11 @@ export class Ticks {
       this.#host.transport.idleMs === undefined;
   }
 
+  /** Returns the time that a tick would pass to the members now. */
+  now(): number {
+    return this.#host.clock.now();
+  }
+
   add(member: Participant): void {
     if (this.#awake.size === 0) this.#ticker.start();
     this.#awake.add(member);

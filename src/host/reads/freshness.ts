@@ -28,7 +28,8 @@ export interface FreshnessOptions {
  * confirmed its leadership after the timestamp arrived.
  *
  * The leader itself uses the time at which it sent the latest heartbeats that a
- * quorum has acknowledged.
+ * quorum has acknowledged. In a group that quiesces between writes, appends
+ * carry the same times.
  */
 export class Freshness {
   readonly #firstTimestamp: number;
@@ -88,7 +89,7 @@ export class Freshness {
     // Messages may be reordered, so keep the highest index, even though a
     // faulty leader's wrong index then lasts until the leader changes.
     this.#latest.commitIndex = Math.max(this.#latest.commitIndex, committed);
-    if (message.type !== "heartbeat" || message.echoedTimestamp === undefined) {
+    if (message.type === "quiesce" || message.echoedTimestamp === undefined) {
       return;
     }
     // A leader that echoes a timestamp knows all earlier commits, so drop its

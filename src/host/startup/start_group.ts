@@ -193,6 +193,7 @@ function createMember<C, R, Q, A>(
       grantedTicks: parts.earlierLease?.ticks,
     },
     random: () => engine.clock.random(),
+    host: engine.ticks,
     historyId: deriveHistoryId(engine.storageId, [
       settings.group,
       settings.id,

@@ -80,6 +80,8 @@ export class MemberChecks {
     this.#leases.stepped();
     this.#statuses.stepped();
     this.#witnesses.stepped(core);
+    this.#quiescence.stepped(core);
+    if (core.quiesced) this.#leaderships.ticked(core);
   }
 
   hears(message: Message): void {
@@ -103,6 +105,7 @@ export class MemberChecks {
   ): void {
     this.#promotions.ticked(core, before.lastIndex);
     const { checkQuorum } = member.config;
+    if (!before.quiesced) this.#quiescence.ticked(core);
     this.stepped(member, core);
     this.#bounds.check(member, core);
     this.#oracle.confs.ticked(member, core);
@@ -110,7 +113,6 @@ export class MemberChecks {
     this.#statuses.ticked(member, core);
     if (checkQuorum !== false) this.#leaderships.ticked(core);
     this.#witnesses.ticked(core);
-    this.#quiescence.ticked(core, before.quiesced);
   }
 
   readyTaken(member: CheckedMember, core: RawNode, ready: Ready): void {
@@ -232,7 +234,7 @@ export class QuorumContactChecks {
  */
 class QuiescenceChecks {
   readonly #leaders = new LeaderStates(() => (
-    { awakeTicks: 0, responders: new Set<MemberId>() }
+    { isAwake: true, awakeTicks: 0, responders: new Set<MemberId>() }
   ));
   readonly #electionTicks: number;
   readonly #marks: MarkCounter;
@@ -242,19 +244,32 @@ class QuiescenceChecks {
     this.#marks = marks;
   }
 
-  heard(core: RawNode, { from, type }: Message): void {
+  heard(core: RawNode, message: Message): void {
+    const { from, type } = message;
+    if (type === "appendEntries" && message.sentAt !== undefined) {
+      this.#marks.hit(
+        message.quiesce ? "quietNotice" : "quietAppend",
+      );
+    }
     if (type !== "appendEntriesResponse" && type !== "heartbeatResponse") {
       return;
     }
-    if (!core.quiesced) this.#leaders.of(core)?.responders.add(from);
+    const leader = this.#leaders.of(core);
+    if (leader?.isAwake || !core.quiesced) leader?.responders.add(from);
   }
 
-  /** @param wasQuiesced Whether the core has ignored this tick. */
-  ticked(core: RawNode, wasQuiesced: boolean): void {
+  /** Called for each tick that the core has not ignored. */
+  ticked(core: RawNode): void {
     const leader = this.#leaders.of(core);
-    if (leader === undefined || wasQuiesced) return;
-    leader.awakeTicks++;
-    if (!core.quiesced) return;
+    if (leader !== undefined) leader.awakeTicks++;
+  }
+
+  stepped(core: RawNode): void {
+    const leader = this.#leaders.of(core);
+    if (leader === undefined) return;
+    const wasAwake = leader.isAwake;
+    leader.isAwake = !core.quiesced;
+    if (leader.isAwake || !wasAwake) return;
     const { awakeTicks, responders } = leader;
     if (!isQuorum(core.conf, (id) => id === core.id || responders.has(id))) {
       fail(
@@ -266,6 +281,7 @@ class QuiescenceChecks {
       const isComplete = core.absent.length === 0;
       this.#marks.hit(isComplete ? "quiescedEarly" : "quiescedEarlyWithoutOne");
     }
+    if (awakeTicks === 0) this.#marks.hit("quiescedBetweenTicks");
     leader.awakeTicks = 0;
     responders.clear();
   }

@@ -62,6 +62,7 @@ export function drawOptions(seed: number): InternalSimOptions {
     host: {
       ...drawHost(random),
       witnessCount: drawWitnessCount(stream("witnesses")),
+      isCrowded: false,
       hasSmallQuotas: false,
       sharedBytes: 0,
     },
@@ -84,7 +85,24 @@ export function drawOptions(seed: number): InternalSimOptions {
   const manyGroups = stream("crowds");
   return manyGroups.chance(0.04)
     ? withManyGroups(manyGroups, leased)
-    : withIdleLinks(stream("idle"), leased);
+    : withCrowdedHosts(stream("quiet"), withIdleLinks(stream("idle"), leased));
+}
+
+/**
+ * Lets groups quiesce between writes in most runs, but leaves enough runs
+ * without check-quorum, which quiescence needs.
+ */
+function withCrowdedHosts(
+  random: SimRandom,
+  options: InternalSimOptions,
+): InternalSimOptions {
+  const { flags, host } = options;
+  const mayQuiesce = flags.flat().every((own) => own.checkQuorum !== false);
+  if (host.idleMs > 0 || !random.chance(mayQuiesce ? 0.9 : 0.4)) return options;
+  return {
+    ...withQuiescence(options, random.between(1, 6)),
+    host: { ...host, isCrowded: true },
+  };
 }
 
 /** Runs so many groups that they quiesce early. */
@@ -239,7 +257,7 @@ function drawHost(
   random: SimRandom,
 ): Omit<
   InternalSimOptions["host"],
-  "hasSmallQuotas" | "sharedBytes" | "witnessCount"
+  "hasSmallQuotas" | "isCrowded" | "sharedBytes" | "witnessCount"
 > {
   return {
     turnMs: random.pick([0, 0, 1, 10, 60]),

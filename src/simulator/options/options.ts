@@ -134,6 +134,11 @@ export interface HostOptions {
    */
   readonly hibernateMs: number;
   /**
+   * Treats the hosts as crowded however few groups they run, so that groups
+   * quiesce between writes. Has no effect with `idleMs`.
+   */
+  readonly isCrowded: boolean;
+  /**
    * Number of initial members that are witnesses without a machine. They have the
    * highest ids, and are limited to fewer than half of the members.
    */

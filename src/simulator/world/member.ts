@@ -155,7 +155,11 @@ export class SimMember implements CheckedMember {
     if (restored.grantedTicks !== undefined) marks.hit("leaseDisabled");
     // The host's offer depends on the storage id, which no seed determines.
     const historyId = deriveHistoryId(null, [id, this.#team.world.time.now]);
-    const own = { ...options, historyId, restored };
+    const { idleMs, isCrowded } = this.#team.world.options.host;
+    const host = isCrowded && idleMs === 0
+      ? { isCrowded, now: () => this.host.process.now() }
+      : options.host;
+    const own = { ...options, historyId, host, restored };
     const core = hooks.createCore?.(own) ?? new RawNode(own);
     this.#watch(core);
     this.core = core;

@@ -3,10 +3,13 @@ import { assert, assertEquals } from "@std/assert";
 import { isRaftError } from "../../../src/contracts/errors.ts";
 import type { Message } from "../../../src/core/message.ts";
 import { Journal } from "../../support/host/machines.ts";
+import { type FakeFrame, LOST } from "../../support/host/fake_network.ts";
 import { delay } from "../../support/host/overload.ts";
 import {
   addressOf,
   followerOf,
+  type LedGroup,
+  memberAt,
   type TestGroup,
   type TestMachine,
   TICK_MS,
@@ -27,12 +30,12 @@ const LATE = {
 function withCrowd(
   count: number,
   test: (world: World, groups: TestGroup[][]) => Promise<void>,
-  newMachine: () => TestMachine = () => new Journal(),
+  { leaseReads = true, newMachine = (): TestMachine => new Journal() } = {},
 ): Promise<void> {
   return withWorld(3, async (world) => {
     const groups: TestGroup[][] = [];
     for (let group = 1; group <= count + 9; group++) {
-      const tuning = { quiesceTicks: group > count ? 0 : 20, leaseReads: true };
+      const tuning = { quiesceTicks: group > count ? 0 : 20, leaseReads };
       const machines = world.places.map(newMachine);
       groups.push(await world.group({ group, machines, tuning }));
     }
@@ -80,7 +83,9 @@ describe("a group on a crowded host", () => {
   it("holds no election if `quiesce` is lost", () =>
     withCrowd(1, async (world, groups) => {
       world.network.drop = ({ envelopes }) =>
-        envelopes.some(({ message }) => message.type === "quiesce");
+        envelopes.some(({ message }) =>
+          message.type === "quiesce" || "quiesce" in message
+        );
       await world.value(present(groups[0]?.[0]).propose("a"));
       await world.advance(5_000);
       assertEquals(countSent(world, 1, "requestPreVote"), 0);
@@ -165,8 +170,297 @@ describe("a group on a crowded host", () => {
       world.network.drop = ({ to }) => to === addressOf(leader.id);
       leader.propose("a").catch(() => {});
       await world.advance(12 * TICK_MS);
-      assertEquals(countSent(world, 1, "heartbeat"), 2 * 3);
+      assertEquals(countSent(world, 1, "heartbeat"), 2 * 2);
     }));
+});
+
+/** One quiesced group without leases, on crowded hosts. */
+function withQuietGroup(
+  test: (group: LedGroup) => Promise<void>,
+): Promise<void> {
+  return withCrowd(1, async (world, [members = []]) => {
+    const leader = await world.leader(members);
+    const follower = followerOf(members, leader);
+    await test({ world, members, leader, follower });
+  }, { leaseReads: false });
+}
+
+/** Writes every 100 ms, and calls `check` before each pause. */
+async function writeSteadily(
+  { leader, world }: Pick<LedGroup, "leader" | "world">,
+  count: number,
+  check = () => {},
+): Promise<void> {
+  for (let write = 0; write < count; write++) {
+    await world.value(leader.propose("a"));
+    await world.advance(1);
+    check();
+    await world.advance(99);
+  }
+}
+
+/** Delays each frame from or to the hosts `ids`. */
+function delayFrames(
+  { clock, network }: World,
+  ids: number[],
+  ms: number,
+): void {
+  network.drop = (frame) => {
+    const isSlow = ids.map(addressOf).some((it) =>
+      it === frame.from || it === frame.to
+    );
+    if (isSlow) clock.setTimer(() => network.deliverFrame(frame), ms);
+    return isSlow;
+  };
+}
+
+function assertFresh(members: readonly TestGroup[], maxMs: number): void {
+  for (const member of members) {
+    const { ready, staleMs } = member.status();
+    assert(ready && Math.floor(staleMs ?? Infinity) <= maxMs, `${staleMs} ms`);
+  }
+}
+
+describe("a write to a quiesced group on a crowded host", () => {
+  it("takes six messages on the leader, eight on a follower, and is applied everywhere within a millisecond", () =>
+    withQuietGroup(async ({ follower, leader, members, world }) => {
+      const draw = drawFrom(2);
+      for (let write = 0; write < 40; write++) {
+        const member = draw(2) === 0 ? leader : follower;
+        world.network.sent.length = 0;
+        const { index } = await world.value(member.propose("a"));
+        await world.advance(1);
+        for (const it of members) assertEquals(it.status().appliedIndex, index);
+        assertEquals(countAwake([members]), 0);
+        await world.advance(11 + draw(2 ** draw(11)));
+        assertEquals(countSent(world, 1), member === leader ? 6 : 8);
+      }
+    }));
+
+  it("sends little more than appends in a burst", () =>
+    withQuietGroup(async ({ leader, members, world }) => {
+      for (let write = 0; write < 500; write++) {
+        await world.value(leader.propose("a"));
+        await world.advance(1);
+      }
+      assert(
+        countSent(world, 1) < 500 * 4.2,
+        `${countSent(world, 1)} messages`,
+      );
+      assertFresh(members, 4 * TICK_MS);
+    }));
+
+  it("renews `staleMs` on all members without heartbeats", () =>
+    withQuietGroup(async (group) => {
+      await writeSteadily(group, 1);
+      await writeSteadily(group, 30, () => assertFresh(group.members, 101));
+      assertEquals(countSent(group.world, 1, "heartbeat"), 0);
+    }));
+
+  it("renews `staleMs` and quiesces if the followers run an older release", () =>
+    withQuietGroup(async (group) => {
+      const { network } = group.world;
+      network.drop = (frame) => {
+        const envelopes = frame.envelopes.map(({ message, ...rest }) => ({
+          ...rest,
+          message: message.type === "appendEntries"
+            ? {
+              ...message,
+              sentAt: undefined,
+              quiesce: undefined,
+              echoedTimestamp: undefined,
+            }
+            : message,
+        }));
+        network.deliverFrame({ ...frame, envelopes });
+        return true;
+      };
+      await writeSteadily(group, 6);
+      await writeSteadily(group, 20, () => {
+        assertFresh(group.members, 601);
+        assertEquals(countAwake([group.members]), 0);
+      });
+    }));
+
+  it("does not wait for a distant follower, which learns of the commit in one trip", () =>
+    withQuietGroup(async ({ follower, leader, members, world }) => {
+      const near = present(
+        members.find((it) => it !== leader && it !== follower),
+      );
+      delayFrames(world, [follower.id], 40);
+      const { index } = await world.value(leader.propose("a"));
+      await world.advance(1);
+      assertEquals(near.status().appliedIndex, index);
+      await world.advance(40);
+      assertEquals(follower.status().appliedIndex, index);
+      await world.advance(80);
+      assertEquals(countAwake([members]), 0);
+      assertEquals(countSent(world, 1), 6);
+    }));
+
+  for (const ms of [20, 100, 200]) {
+    it(`holds no election if messages take ${ms} ms`, () =>
+      withQuietGroup(async ({ follower, members, world }) => {
+        delayFrames(world, [1, 2, 3], ms);
+        await writeSteadily({ leader: follower, world }, 8);
+        await world.advance(2_000);
+        assertEquals(countAwake([members]), 0);
+        assertEquals(countSent(world, 1, "requestPreVote"), 0);
+      }));
+  }
+
+  it("reaches every member without an election, whichever messages are lost (H32)", () =>
+    withQuietGroup(async ({ leader, members, world }) => {
+      for (let lost = 0; lost < 64; lost++) {
+        let at = 0;
+        world.network.drop = ({ envelopes }) =>
+          envelopes.some(({ group }) => group === 1) && at < 6 &&
+          (lost >> at++ & 1) === 1;
+        const write = leader.propose("a");
+        await world.advance(1_000);
+        const { index } = await world.value(write);
+        for (const it of members) assertEquals(it.status().appliedIndex, index);
+        world.network.heal();
+        await world.until(
+          "the group is quiesced",
+          () => countAwake([members]) === 0,
+        );
+      }
+      assertEquals(countSent(world, 1, "requestPreVote"), 0);
+    }));
+
+  it("reaches a witness, and leaves it quiesced", () =>
+    withQuietGroup(async ({ world }) => {
+      const members = await world.group({
+        group: 50,
+        members: [memberAt(1), memberAt(2), {
+          ...memberAt(3),
+          role: "witness",
+        }],
+        tuning: { quiesceTicks: 20 },
+      });
+      const leader = await world.leader(members);
+      await world.advance(2_000);
+      world.network.sent.length = 0;
+      await writeSteadily({ leader, world }, 10, () => {
+        assertEquals(countAwake([members]), 0);
+        assertEquals(
+          members[2]?.status().commitIndex,
+          leader.status().lastIndex,
+        );
+      });
+      assertEquals(countSent(world, 50) - countSent(world, 49), 10 * 6);
+    }));
+
+  it("is stored as committed by a follower that gets both appends at once", () =>
+    withQuietGroup(async ({ follower, leader, world }) => {
+      const held: FakeFrame[] = [];
+      const address = addressOf(follower.id);
+      world.network.drop = (frame) =>
+        frame.to === address && held.push(frame) > 0;
+      const { index } = await world.value(leader.propose("a"));
+      await world.advance(1);
+      world.network.heal();
+      for (const frame of held) world.network.deliverFrame(frame);
+      await world.advance(1_100);
+      // Only the fsync of a later write makes it durable.
+      await world.group({ group: 99 });
+      await world.crash(follower.id);
+      world.network.isolate(address);
+      const restarted = await world.restart(follower.id);
+      assertEquals(restarted.status().commitIndex, index);
+    }));
+
+  it("is followed by a new leader if it stops the leader after the followers quiesced", () =>
+    withQuietGroup(async ({ world }) => {
+      const broken = new Set<Journal>();
+      class Fragile extends Journal {
+        override async apply(entries: Parameters<Journal["apply"]>[0]) {
+          if (!broken.has(this)) return super.apply(entries);
+          await delay(world, 20);
+          throw new Error("the machine broke");
+        }
+      }
+      const machines = world.places.map(() => new Fragile());
+      const tuning = { quiesceTicks: 20 };
+      const members = await world.group({ group: 50, machines, tuning });
+      const leader = await world.leader(members);
+      const others = members.filter((it) => it !== leader);
+      await world.advance(2_000);
+      broken.add(present(machines[leader.id - 1]));
+      leader.propose("a").catch(() => {});
+      await world.advance(10);
+      assertEquals(countAwake([others]), 0);
+      await world.advance(3_000);
+      assert(others.some((it) => it.status().role === "leader"));
+    }));
+
+  it("renews a lease while slow writes overlap", () =>
+    withCrowd(1, async (world, [members = []]) => {
+      const leader = await world.leader(members);
+      delayFrames(world, [1, 2, 3], 40);
+      for (let write = 0; write < 40; write++) {
+        leader.propose("a").catch(() => {});
+        await world.advance(50);
+      }
+      world.network.isolate(addressOf(leader.id));
+      const now = world.clock.now();
+      await world.value(leader.read(null, { consistency: "lease" }));
+      assertEquals(world.clock.now(), now);
+    }));
+
+  it("is followed by a new leader if it removes the old one", () =>
+    withQuietGroup(async ({ leader, members, world }) => {
+      await world.value(
+        leader.changeMembership({ remove: [leader.id] }),
+      );
+      await world.advance(3_000);
+      const others = members.filter((it) => it !== leader);
+      assert(others.some((it) => it.status().role === "leader"));
+    }));
+
+  it("needs no heartbeat while slow writes overlap, until a follower is silent", () =>
+    withQuietGroup(async ({ follower, leader, members, world }) => {
+      const writeOften = async (check = () => {}) => {
+        for (let write = 0; write < 40; write++) {
+          leader.propose("a").catch(() => {});
+          await world.advance(50);
+          if (write > 10) check();
+        }
+      };
+      delayFrames(world, [1, 2, 3], 40);
+      await writeOften(() => assertFresh(members, 8 * TICK_MS));
+      assertEquals(countSent(world, 1, "heartbeat"), 0);
+      world.network.drop = ({ from }) => from === addressOf(follower.id);
+      await writeOften();
+      assert(countSent(world, 1, "heartbeat") > 0);
+    }));
+
+  for (const [failure, maxMs] of [["dies", 1], ["hangs", 2_000]] as const) {
+    it(`is followed by a new leader if the host ${failure} at any of its messages`, async () => {
+      for (let count = 0; count <= 4; count++) {
+        await withQuietGroup(async (group) => {
+          const { leader, members, world } = group;
+          const address = addressOf(leader.id);
+          const others = members.filter((it) => it !== leader);
+          await writeSteadily(group, 3);
+          let sentCount = 0;
+          world.network.drop = ({ envelopes, from }) =>
+            from === address && envelopes.some(({ group }) => group === 1) &&
+            sentCount++ >= count;
+          leader.propose("a").catch(() => {});
+          await world.advance(1);
+          world.network.isolate(address);
+          const state = failure === "dies" ? LOST : LATE;
+          for (const { id } of others) {
+            world.network.peerState(addressOf(id), address, state);
+          }
+          await world.advance(maxMs);
+          assert(others.some((it) => it.status().role === "leader"));
+        });
+      }
+    });
+  }
 });
 
 describe("a crowded host", () => {
@@ -205,7 +499,7 @@ describe("a crowded host", () => {
       assertEquals(checked.size, 3 * 60);
       await world.advance(15_000);
       assertEquals(checked.size, 3 * 90);
-    }, () => new Checked());
+    }, { newMachine: () => new Checked() });
   });
 
   /** Starts groups whose machines take as many milliseconds as a command says. */

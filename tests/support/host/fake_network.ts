@@ -194,16 +194,20 @@ export class FakeNetwork {
     this.#queue = [];
     for (const frame of frames) {
       if (this.#isCut(frame.from, frame.to)) continue;
-      if (this.drop(frame)) continue;
-      this.#handlers.get(frame.to)?.receive(
-        frame.from,
-        frame.envelopes,
-        this.sendsStorageIds
-          ? frame.storageId ?? this.#storageIds.get(frame.from) ?? null
-          : null,
-      );
+      if (!this.drop(frame)) this.deliverFrame(frame);
     }
     return frames.length > 0;
+  }
+
+  /** Delivers one frame now, for example one that `drop` has held back. */
+  deliverFrame({ envelopes, from, storageId, to }: FakeFrame): void {
+    this.#handlers.get(to)?.receive(
+      from,
+      envelopes,
+      this.sendsStorageIds
+        ? storageId ?? this.#storageIds.get(from) ?? null
+        : null,
+    );
   }
 
   #isCut(from: string, to: string): boolean {

@@ -211,8 +211,8 @@ describe("decodeFrame()", () => {
       const [items] = decodeCbor(body) as [[...unknown[], [number, unknown[]]]];
       const [tag, fields] = items.at(-1) as [number, unknown[]];
       const end = fields.findLastIndex((field) => field !== undefined) + 1;
-      // The encoder omits up to two undefined fields at the end.
-      const longer = [...fields, undefined, undefined, 7, ["new"]];
+      // The encoder omits up to five undefined fields at the end.
+      const longer = [...fields, ...Array(5).fill(undefined), 7, ["new"]];
       for (const other of [longer, fields.slice(0, end)]) {
         const changed = [...items.slice(0, -1), [tag, other], "new"];
         assertEquals(decodeFrame(framed([changed])), [envelope]);

@@ -176,8 +176,8 @@ const APPENDS: readonly Mutant[] = [
     hazard: "H24",
     what: "a follower acknowledges entries that may differ from the leader's",
     patches: [{
-      find: `acknowledge(raft, message.from, matched);`,
-      replace: `acknowledge(raft, message.from, log.lastIndex);`,
+      find: `acknowledge(raft, from, matched, sentAt);`,
+      replace: `acknowledge(raft, from, log.lastIndex, sentAt);`,
     }],
   },
   {

@@ -23,8 +23,8 @@ const LEASES: readonly Mutant[] = [
     what: "a leader returns a timestamp before it has confirmed its leadership",
     tests: ["tests/unit/core/lease_test.ts"],
     patches: [{
-      find: `progress.timestamps.reach(certainAt);`,
-      replace: `progress.timestamps.reach(Infinity);`,
+      find: `timestamps.reach(certainAt);`,
+      replace: `timestamps.reach(Infinity);`,
     }],
   },
   {
@@ -259,8 +259,134 @@ const QUIESCING: readonly Mutant[] = [
     hazard: "H107",
     what: "a quiesced leader does not remember which members were absent",
     patches: [{
+      find: `quiescence.absent = members.filter((id) => isSilent(raft, id));`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "quiet-without-end",
+    hazard: "H107",
+    what: "a quiet leader never resumes its heartbeats",
+    tests: ["tests/integration/host/crowded_host_test.ts"],
+    patches: [{
+      find: `--quiescence.quietTicks > 0) return;`,
+      replace: `quiescence.quietTicks > 0) return;`,
+    }],
+  },
+  {
+    id: "quiet-despite-silence",
+    hazard: "H107",
+    what: "a leader stays quiet although a follower does not respond",
+    tests: ["tests/integration/host/crowded_host_test.ts"],
+    patches: [{
+      find: `at > quiescence.quietSince && config.leaseMs === 0`,
+      replace: `config.leaseMs === 0`,
+    }],
+  },
+  {
+    id: "quiet-despite-lease",
+    hazard: "H107",
+    what: "overlapping writes keep a leader from renewing its lease",
+    tests: ["tests/integration/host/crowded_host_test.ts"],
+    patches: [{
+      find: `at > quiescence.quietSince && config.leaseMs === 0`,
+      replace: `at > quiescence.quietSince`,
+    }],
+  },
+  {
+    id: "quiet-never-renews",
+    hazard: "H107",
+    what:
+      "steady writes renew neither leases nor the `staleMs` of older followers",
+    tests: ["tests/integration/host/crowded_host_test.ts"],
+    patches: [{
+      find: `if (isDue) broadcastHeartbeat(raft, 0);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "quiet-after-heartbeat",
+    hazard: "H32",
+    what:
+      "a leader that has sent heartbeats gets no response to its empty appends",
+    tests: ["tests/integration/host/crowded_host_test.ts"],
+    patches: [{
+      find: `raft.quiescence.asked.clear();
+  raft.quiescence.quietTicks = 0;`,
+      replace: `raft.quiescence.asked.clear();`,
+    }],
+  },
+  {
+    id: "quiet-clock-stands-still",
+    hazard: "H107",
+    what: "a quiet append carries the time of the last tick",
+    tests: ["tests/integration/host/crowded_host_test.ts"],
+    patches: [{
+      find: `raft.now = Math.max(raft.now, Math.floor(raft.host.now()));`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "quiet-time-ahead",
+    hazard: "H95",
+    what: "a quiet append carries a later time than the leader's clock shows",
+    patches: [{
+      find: `Math.floor(raft.host.now()));`,
+      replace: `Math.floor(raft.host.now()) + 5_000);`,
+    }],
+  },
+  {
+    id: "quiet-entries-unanswered",
+    hazard: "H32",
+    what: "a follower does not acknowledge the entries of a quiet append",
+    tests: ["tests/integration/host/crowded_host_test.ts"],
+    patches: [{
+      find: `sentAt === undefined || entries.length > 0`,
+      replace: `sentAt === undefined`,
+    }],
+  },
+  {
+    id: "quiet-older-follower-awake",
+    hazard: "H107",
+    what:
+      "a follower that ignores an append's request to quiesce is not asked again",
+    tests: ["tests/integration/host/crowded_host_test.ts"],
+    patches: [{
+      find: `if (!message.sentAt) quiescence.asked.delete(from);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "quiet-leader-stops-unnoticed",
+    hazard: "H107",
+    what:
+      "followers stay quiesced although their leader has stopped at the last write",
+    tests: ["tests/integration/host/crowded_host_test.ts"],
+    patches: [{
+      find: `if (appliedIndex < this.#quiescedIndex) {`,
+      replace: `if (appliedIndex < 0) {`,
+    }],
+  },
+  {
+    id: "quiet-during-change",
+    hazard: "H107",
+    what:
+      "followers quiesce although the leader has yet to apply a membership change",
+    tests: ["tests/integration/host/crowded_host_test.ts"],
+    patches: [{
+      find: `!isLast || hasWork(raft)`,
+      replace: `!isLast`,
+    }],
+  },
+  {
+    id: "quiet-commit-unstored",
+    hazard: "H107",
+    what:
+      "a follower that wakes and quiesces in one turn does not store its commit index",
+    tests: ["tests/integration/host/crowded_host_test.ts"],
+    patches: [{
       find:
-        `quiescence.absent = raft.tracker.members.filter((id) => isSilent(raft, id));`,
+        `if (this.core.commitIndex > this.core.appliedIndex) this.#needsTick = true;`,
       replace: ``,
     }],
   },
