@@ -259,7 +259,7 @@ describe("a write to a quiesced group on a crowded host", () => {
 
   it("renews `staleMs` and quiesces if the followers run an older release", () =>
     withQuietGroup(async (group) => {
-      const { network } = group.world;
+      const { clock, network } = group.world;
       network.drop = (frame) => {
         const envelopes = frame.envelopes.map(({ message, ...rest }) => ({
           ...rest,
@@ -272,14 +272,18 @@ describe("a write to a quiesced group on a crowded host", () => {
             }
             : message,
         }));
-        network.deliverFrame({ ...frame, envelopes });
+        const deliver = () => network.deliverFrame({ ...frame, envelopes });
+        // The leader is then still awake when the other follower responds.
+        if (frame.from === addressOf(group.follower.id)) {
+          clock.setTimer(deliver, 5);
+        } else deliver();
         return true;
       };
       await writeSteadily(group, 6);
-      await writeSteadily(group, 20, () => {
-        assertFresh(group.members, 601);
+      for (let write = 0; write < 20; write++) {
+        await writeSteadily(group, 1, () => assertFresh(group.members, 601));
         assertEquals(countAwake([group.members]), 0);
-      });
+      }
     }));
 
   it("does not wait for a distant follower, which learns of the commit in one trip", () =>

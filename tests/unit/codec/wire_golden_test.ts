@@ -90,6 +90,43 @@ const VARIANTS: Readonly<Record<string, readonly [Envelope, string]>> = {
     },
     "0000002211b7815c2b2b0de22d818501f7f7f7820588010203f51a000111701a0001116f02f5",
   ],
+  "the times and the request to quiesce of a quiet leader": [
+    {
+      group: 1,
+      message: {
+        type: "appendEntries",
+        from: 1,
+        to: 2,
+        term: 3,
+        prevLogIndex: 7,
+        prevLogTerm: 3,
+        commitIndex: 7,
+        entries: [],
+        sentAt: 1000,
+        echoedTimestamp: 60,
+        quiesce: true,
+      },
+    },
+    "0000002711d05b32958a88d460818501f7f7f782048e0102030703078400808080f7f7f7f71903e8183cf5",
+  ],
+  "the times in the response to a quiet leader": [
+    {
+      group: 1,
+      message: {
+        type: "appendEntriesResponse",
+        from: 2,
+        to: 1,
+        term: 3,
+        reject: false,
+        index: 7,
+        hintIndex: 0,
+        hintTerm: 0,
+        sentAt: 1000,
+        timestamp: 60,
+      },
+    },
+    "0000001f112169cd6fb5d8f7ec818501f7f7f782058a020103f4070000f71903e8183c",
+  ],
   "the cluster id, version and release state of the sender": [
     {
       group: 1,
