@@ -2,6 +2,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { isRaftError } from "../../../src/contracts/errors.ts";
 import type { Message } from "../../../src/core/message.ts";
+import { isHealthy } from "../../../src/host/access.ts";
 import { Journal } from "../../support/host/machines.ts";
 import { type FakeFrame, LOST } from "../../support/host/fake_network.ts";
 import { delay } from "../../support/host/overload.ts";
@@ -397,6 +398,41 @@ describe("a write to a quiesced group on a crowded host", () => {
       assertEquals(countAwake([others]), 0);
       await world.advance(3_000);
       assert(others.some((it) => it.status().role === "leader"));
+    }));
+
+  it("keeps a quiesced follower healthy while it applies, unless its machine hangs", () =>
+    withQuietGroup(async ({ world }) => {
+      class Slow extends Journal {
+        override async apply(entries: Parameters<Journal["apply"]>[0]) {
+          await delay(world, Number(entries[0]?.command));
+          return super.apply(entries);
+        }
+      }
+      const machines = world.places.map(() => new Slow());
+      const tuning = { quiesceTicks: 20, stallTicks: 0 };
+      const members = await world.group({ group: 50, machines, tuning });
+      const leader = await world.leader(members);
+      const follower = followerOf(members, leader);
+      const draw = drawFrom(3);
+      for (let write = 0; write < 20; write++) {
+        await world.advance(draw(3_000));
+        // Every other time, both appends arrive in one turn.
+        const held: FakeFrame[] = [];
+        world.network.drop = (frame) =>
+          write % 2 === 0 && frame.to === addressOf(follower.id) &&
+          held.push(frame) > 0;
+        leader.propose("20").catch(() => {});
+        await world.advance(2);
+        world.network.heal();
+        for (const frame of held) world.network.deliverFrame(frame);
+        await world.advance(10);
+        assert(members.every((it) => isHealthy(it)), `write ${write}`);
+        await world.advance(20);
+      }
+      leader.propose("5000").catch(() => {});
+      await world.advance(3_000);
+      assert(!isHealthy(follower));
+      await world.advance(3_000);
     }));
 
   it("renews a lease while slow writes overlap", () =>

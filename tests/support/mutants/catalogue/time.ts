@@ -391,6 +391,17 @@ const QUIESCING: readonly Mutant[] = [
     }],
   },
   {
+    id: "quiet-follower-unhealthy",
+    hazard: "H107",
+    what:
+      "a follower fails the health check while it applies the write that quiesced it",
+    tests: ["tests/integration/host/crowded_host_test.ts"],
+    patches: [{
+      find: `!quiesced || appliedIndex < commitIndex`,
+      replace: `!quiesced`,
+    }],
+  },
+  {
     id: "late-pings-ignored",
     hazard: "H107",
     what: "late pings do not wake a quiesced member",
