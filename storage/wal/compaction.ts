@@ -67,6 +67,8 @@ export class Compactor implements LogObserver {
   /** True if something changed since the current pass began. */
   #isNudged = false;
   #isStopping = false;
+  /** True once a segment was sealed, which writes a checkpoint to the next. */
+  #hasSealed = false;
   /** Segments up to this one are emptied and deleted, however small the log is. */
   #purged = 0;
   /**
@@ -92,6 +94,7 @@ export class Compactor implements LogObserver {
     const { sequence, headerBytes, base, end } = segment;
     const hasCheckpoint = base > headerBytes;
     this.#options.segments.add({ sequence, hasCheckpoint, base, end });
+    this.#hasSealed = true;
     // Try again: the unreadable segment may be readable now.
     this.#unreadable = undefined;
     this.#reported.clear();
@@ -241,7 +244,8 @@ export class Compactor implements LogObserver {
   #canDelete(at: number): boolean {
     const { segments, writer } = this.#options;
     const next = segments.sealed[at + 1];
-    return next?.hasCheckpoint ?? writer.hasCheckpoint;
+    // During a rotation, the writer is already one segment further.
+    return next?.hasCheckpoint ?? (this.#hasSealed || writer.hasCheckpoint);
   }
 
   /**

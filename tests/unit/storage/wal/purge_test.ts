@@ -3,6 +3,7 @@ import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { assert, assertEquals, assertRejects } from "@std/assert";
+import fc from "fast-check";
 import { RaftError } from "../../../../src/contracts/errors.ts";
 import {
   append,
@@ -119,6 +120,31 @@ describe("A purge of the write-ahead log", () => {
     assertEquals(filesWith(disk, "secret"), []);
     await storage.close();
   });
+
+  it("succeeds however concurrent purges and writes interleave", () =>
+    fc.assert(
+      fc.asyncProperty(fc.scheduler(), async (scheduler) => {
+        const { disk, storage } = await openUsed();
+        const pause = () => scheduler.schedule(Promise.resolve());
+        disk.onOperation = ({ type }) =>
+          type.startsWith("sync") ? pause() : undefined;
+        const work = async (group: number) => {
+          const entries = [
+            entry(1, `gone-${group}`),
+            entry(2, "x".repeat(3_000)),
+          ];
+          await storage.write([createGroup(group), append(group, entries)]);
+          await storage.destroyGroup(group);
+          await storage.purge(group);
+          assertEquals(filesWith(disk, `gone-${group}`), []);
+        };
+        const all = [2, 3, 4, 5, 6].map((group) =>
+          pause().then(() => work(group))
+        );
+        await scheduler.waitFor(Promise.all(all).then(() => storage.close()));
+      }),
+      { seed: 1, numRuns: 20 },
+    ));
 
   for (const ending of [".wal", ".snap"]) {
     it(`fails while a ${ending} file cannot be deleted`, async () => {
