@@ -337,13 +337,20 @@ export class MemoryStorage implements Storage {
     return this.#submit([{ group, contents }]);
   }
 
-  /** See {@linkcode Storage.purge}. */
-  async purge(group: GroupId): Promise<void> {
+  /** See {@linkcode Storage.dropOldSnapshots}. */
+  // deno-lint-ignore require-await -- a rejection, never a throw
+  async dropOldSnapshots(group: GroupId): Promise<void> {
     this.#requireOpen();
     const { suspended } = this.#disk;
     const current = this.#live.contentsOf(group)?.snapshot.index ?? 0;
     const index = suspended.get(group)?.meta.index ?? Infinity;
     if (index < current) suspended.delete(group);
+  }
+
+  /** See {@linkcode Storage.purge}. */
+  async purge(group: GroupId): Promise<void> {
+    await this.dropOldSnapshots(group);
+    this.#requireOpen();
     await this.#queue.run(this.#flush);
   }
 

@@ -124,6 +124,11 @@ export const snapshotSchema = z.object({
 });
 export type SnapshotBody = z.infer<typeof snapshotSchema>;
 
+/** A half of a purge. See `PurgeOptions.step`. */
+export const purgeStepSchema = z.enum(["prepare", "finish"]);
+/** See {@linkcode purgeStepSchema}. */
+export type PurgeStep = z.infer<typeof purgeStepSchema>;
+
 /** Response of `POST /purge`: the members that have confirmed. */
 export const purgedSchema = z.object({ members: z.array(z.int()) });
 

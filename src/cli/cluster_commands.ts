@@ -14,6 +14,7 @@ import {
 } from "../util/group_selector.ts";
 import { parseOrNull } from "../util/parse_json.ts";
 import { formatCommand } from "../util/quote_words.ts";
+import { isInstance } from "../util/realm.ts";
 import { sleep } from "../util/timers.ts";
 import {
   changedSchema,
@@ -24,6 +25,8 @@ import {
   leaderSchema,
   membersSchema,
   purgedSchema,
+  type PurgeStep,
+  purgeStepSchema,
   snapshotSchema,
   statusSchema,
 } from "../admin/schemas.ts";
@@ -43,10 +46,7 @@ const RESPONSE_MS = 2_000;
  * Timeout of the purge of one group. It is longer than the server's timeout.
  */
 const PURGE_MS = 290_000;
-/**
- * Number of groups to purge at a time. Concurrent purges are faster, because
- * they share the work in the hosts' storage.
- */
+/** Number of groups to purge at a time. */
 const PARALLEL_PURGES = 32;
 /** Number of groups in each line of the summary of `groups`. */
 const TOP_GROUPS = 3;
@@ -499,22 +499,47 @@ export async function purge(call: Invocation): Promise<CliExitCode> {
     selector: string;
     members: readonly number[];
   }[] = [];
-  const init = { method: "POST", timeoutMs: PURGE_MS };
-  const purgeGroup = (path: string) =>
-    servers.read(`${path}/purge`, purgedSchema, init);
-  const purgeAll = async () => {
-    // Purge the first group before listing the groups. It may be a catalog, and
-    // its purge brings the member's list up to date.
-    const first = await purgeGroup("");
-    const { groups } = await servers.read("/groups", groupsSchema);
-    await inParallel(groups, PARALLEL_PURGES, async ({ group, selector }) => {
-      const result = group === groups[0]?.group
-        ? first
-        : await purgeGroup(`/groups/${encodeURIComponent(selector)}`);
-      purged.push({ group, selector, ...result });
+  const send = (path: string, step?: PurgeStep) =>
+    servers.read(`${path}/purge`, purgedSchema, {
+      ...jsonPost({ step }),
+      timeoutMs: PURGE_MS,
     });
+  /** Returns the result if the group's purge is complete. */
+  const run = (path: string, step: PurgeStep) =>
+    send(path, step).then(
+      (result) => step === "finish" ? result : undefined,
+      (error) => {
+        // A member of an earlier release knows no steps.
+        const isRefused = isInstance(error, ResponseError) &&
+          error.status === 400;
+        if (!isRefused) throw error;
+        return send(path);
+      },
+    );
+  let preparedCount = 0;
+  const purgeAll = async () => {
+    // Prepare the first group before listing the groups. It may be a catalog, and
+    // this brings the member's list up to date.
+    const first = await run("", "prepare");
+    const { groups } = await servers.read("/groups", groupsSchema);
+    const done = new Set<number>();
+    // Prepare all groups first, so that each host rewrites its storage once.
+    for (const step of purgeStepSchema.options) {
+      await inParallel(groups, PARALLEL_PURGES, async ({ group, selector }) => {
+        if (done.has(group)) return;
+        const result = step === "prepare" && group === groups[0]?.group
+          ? first
+          : await run(`/groups/${encodeURIComponent(selector)}`, step);
+        if (step === "prepare") preparedCount++;
+        if (result === undefined) return;
+        done.add(group);
+        purged.push({ group, selector, ...result });
+      });
+    }
   };
-  await showProgress(io, () => `purged ${purged.length} groups`, purgeAll());
+  const describe = () =>
+    `prepared ${preparedCount} groups, purged ${purged.length}`;
+  await showProgress(io, describe, purgeAll());
   call.print(
     { groups: purged.sort((a, b) => a.group - b.group) },
     purged.map(({ members, selector }) =>

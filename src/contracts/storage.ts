@@ -333,7 +333,7 @@ export interface StorageObserver {
  * - `open`: the host does not start.
  * - `write`: all members of the host stop.
  * - `compact`: the member stops.
- * - `purge`: only that purge fails.
+ * - `purge` or `dropOldSnapshots`: only the purges that wait for it fail.
  * - `destroyGroup`: the other groups are not affected. The host calls
  *   `destroyGroup` again before it creates a group with the same id.
  * - `read`: a follower does not get the entries from this member. If the member
@@ -400,6 +400,16 @@ export interface Storage {
    * `storageFailed` if some of it remains.
    */
   purge?(group: GroupId): Promise<void>;
+  /**
+   * Drops what is left of the snapshots of `group` before its current one, so
+   * that the next `purge` of any group erases it. The caller has released the
+   * readers of those snapshots.
+   *
+   * With this method, the purges of many groups share one call of `purge`.
+   *
+   * @throws {RaftError} `storageFailed`.
+   */
+  dropOldSnapshots?(group: GroupId): Promise<void>;
   /** Starts writing a snapshot. A group has only one writer at a time. */
   snapshotWriter(
     group: GroupId,

@@ -34,6 +34,7 @@ import type {
   Committed,
   FeedItem,
   ProposeOptions,
+  PurgeOptions,
   ReadOptions,
   WaitOptions,
   WatchOptions,
@@ -313,6 +314,9 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * `docs/runbooks/erasure.md` lists what remains, such as results under an
    * idempotency key.
    *
+   * A purge rewrites the storage that the groups of a host share. Concurrent calls
+   * share rewrites. In a loop over many groups, use {@linkcode PurgeOptions.step}.
+   *
    * A retry of an earlier command of a session then fails with `sessionExpired`,
    * and a watch that needs an earlier event fails with `compacted`.
    *
@@ -320,7 +324,7 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * machine has its own disk. `storageFailed` if data remains. The codes of
    * {@linkcode propose} and {@linkcode snapshot}. It is safe to call it again.
    */
-  purge(options?: WaitOptions): Promise<void>;
+  purge(options?: PurgeOptions): Promise<void>;
 
   /**
    * Creates a backup of the current state, on any member. Resolves when the

@@ -60,6 +60,7 @@ import type {
   Committed,
   FeedItem,
   ProposeOptions,
+  PurgeOptions,
   ReadOptions,
   WaitOptions,
   WatchOptions,
@@ -332,9 +333,9 @@ export class RemoteGroup<C, R, Q, A, E>
     return this.call("barrier", [], options);
   }
 
-  async purge(options?: WaitOptions): Promise<void> {
+  async purge(options?: PurgeOptions): Promise<void> {
     await this.call("purge", [], options);
-    await this.#options.purgeDestroyed();
+    if (options?.step !== "prepare") await this.#options.purgeDestroyed();
   }
 
   snapshot(options?: WaitOptions): Promise<LogIndex> {

@@ -174,6 +174,11 @@ export class WalStorage implements Storage {
     log.compactor.nudge();
   }
 
+  /** See {@linkcode Storage.dropOldSnapshots}. */
+  async dropOldSnapshots(group: GroupId): Promise<void> {
+    await this.#lifecycle.require().accepted.purge(group);
+  }
+
   /**
    * See {@linkcode Storage.purge}. Copies the live entries of all groups to a new
    * segment, and deletes the earlier segments. Writes continue meanwhile.

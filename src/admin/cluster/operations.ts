@@ -13,8 +13,10 @@ import { addCount } from "../../util/maps.ts";
 import { type HostView, isWitness } from "./host_view.ts";
 import type { AdminSettings } from "../options.ts";
 import {
+  hasNoAdminApp,
   type PeerOperation,
   shareOperation,
+  type Target,
   unknownMember,
 } from "./share_operation.ts";
 import {
@@ -31,6 +33,8 @@ import {
   type MemberBody,
   type MembersBody,
   membersSchema,
+  type PurgeStep,
+  purgeStepSchema,
   type SnapshotBody,
   snapshotSchema,
 } from "../schemas.ts";
@@ -61,6 +65,7 @@ export class Operations {
   readonly #stepDown: PeerOperation<number, number | null>;
   readonly #snapshot: PeerOperation<null, SnapshotBody>;
   readonly #purge: PeerOperation<null, number[]>;
+  readonly #purgeStep: PeerOperation<PurgeStep, number[]>;
   readonly #isPurging: PeerOperation<null, boolean>;
   /** The number of purges that run on this host, by group. */
   readonly #purges = new Map<number, number>();
@@ -91,16 +96,23 @@ export class Operations {
       changes: true,
       run: takeSnapshot,
     });
-    this.#purge = shareOperation(view, "purge", {
-      input: z.null(),
+    const purge = {
       output: z.array(z.int()),
       changes: true,
-      run: (member) => {
+      run: (member: AnyGroup, step: PurgeStep | null) => {
         addCount(this.#purges, member.group, 1);
-        return this.#purgeHere(member).finally(() =>
+        return this.#purgeHere(member, step ?? undefined).finally(() =>
           addCount(this.#purges, member.group, -1)
         );
       },
+    };
+    this.#purge = shareOperation<null, number[]>(view, "purge", {
+      ...purge,
+      input: z.null(),
+    });
+    this.#purgeStep = shareOperation<PurgeStep, number[]>(view, "purgeStep", {
+      ...purge,
+      input: purgeStepSchema,
     });
     this.#isPurging = shareOperation(view, "purging", {
       input: z.null(),
@@ -176,21 +188,36 @@ export class Operations {
    *
    * @throws {HttpError} 503, which names each member that has not confirmed.
    */
-  async purge(group: number): Promise<number[]> {
+  async purge(group: number, step?: PurgeStep): Promise<number[]> {
     const visited = new Set<number>();
+    const confirmed: number[] = [];
     const failures: string[] = [];
+    const fail = (id: number, error: unknown) =>
+      failures.push(`member ${id} has not confirmed (${messageOf(error)})`);
     const visit = async (id: number): Promise<void> => {
       if (visited.has(id)) return;
       visited.add(id);
       try {
-        await Promise.all((await this.#purgeMember(group, id)).map(visit));
+        const members = await this.#purgeMember(group, id, step);
+        confirmed.push(id);
+        await Promise.all(members.map(visit));
       } catch (error) {
-        failures.push(`member ${id} has not confirmed (${messageOf(error)})`);
+        fail(id, error);
       }
     };
     const own = this.#view.get(group);
     await Promise.all([own.id, ...memberIds(own)].map(visit));
-    if (failures.length === 0) return [...visited].sort((a, b) => a - b);
+    if (failures.length === 0) return confirmed.sort((a, b) => a - b);
+    if (step === "prepare") {
+      // The caller stops here, but the other members are purged regardless.
+      await Promise.all(
+        confirmed.map((id) =>
+          this.#purgeMember(group, id, "finish").catch((error) =>
+            fail(id, error)
+          )
+        ),
+      );
+    }
     const name = this.#view.nameOf(group);
     const message = `Cannot purge all members of ${nameGroup(name)}: ${
       failures.join("; ")
@@ -199,11 +226,15 @@ export class Operations {
   }
 
   /** Does not wait minutes for a member that is unreachable, or has restarted. */
-  async #purgeMember(group: number, id: number): Promise<number[]> {
+  async #purgeMember(
+    group: number,
+    id: number,
+    step?: PurgeStep,
+  ): Promise<number[]> {
     const target = { group, id, timeoutMs: this.#timeoutMs };
     await this.#isPurging(target, null);
     const timeoutMs = PURGE_MS + MARGIN_MS;
-    const purge = this.#purge({ group, id, timeoutMs }, null);
+    const purge = this.#requestPurge({ group, id, timeoutMs }, step);
     for (let isRunning = true;;) {
       const members = await Promise.race([purge, this.#view.pause(WATCH_MS)]);
       if (members !== undefined) return members;
@@ -214,13 +245,22 @@ export class Operations {
     }
   }
 
+  async #requestPurge(target: Target, step?: PurgeStep): Promise<number[]> {
+    if (step === undefined) return await this.#purge(target, null);
+    return await this.#purgeStep(target, step).catch((error) => {
+      if (!hasNoAdminApp(error)) throw error;
+      // A member of an earlier release knows no steps, so it does all at the end.
+      return step === "prepare" ? [] : this.#purge(target, null);
+    });
+  }
+
   /** Returns the members that this one knows after its purge. */
-  async #purgeHere(member: AnyGroup): Promise<number[]> {
+  async #purgeHere(member: AnyGroup, step?: PurgeStep): Promise<number[]> {
     if (!isWitness(member)) {
       await requireQuorum(member, "purge", this.#timeoutMs);
       if (member.group === this.#view.first) await this.#waitForDeletions();
     }
-    await member.purge({ timeoutMs: PURGE_MS });
+    await member.purge({ step, timeoutMs: PURGE_MS });
     return memberIds(member);
   }
 

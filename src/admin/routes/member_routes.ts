@@ -41,6 +41,7 @@ import {
   leaderSchema,
   membersSchema,
   purgedSchema,
+  purgeStepSchema,
   snapshotSchema,
   type StatusBody,
   statusSchema,
@@ -199,10 +200,18 @@ function addPurgeRoute(app: OpenAPIHono, parts: Parts): void {
   app.openapi({
     ...post("/purge", parts),
     summary: "Removes deleted data from the files of all members of one group",
-    request: { ...NO_PARAMETERS, body: json(z.strictObject({}), "Nothing") },
+    request: {
+      ...NO_PARAMETERS,
+      body: json(
+        z.strictObject({ step: purgeStepSchema.optional() }),
+        "For many groups: `prepare` each, and then `finish` each",
+      ),
+    },
     responses: returns(purgedSchema),
   }, async (c) => {
-    const members = await parts.operations.purge(resolveGroup(c, parts.view));
+    const { step } = c.req.valid("json");
+    const group = resolveGroup(c, parts.view);
+    const members = await parts.operations.purge(group, step);
     return c.json({ members }, 200);
   });
 }

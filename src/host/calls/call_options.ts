@@ -14,6 +14,7 @@ import {
 import type {
   BackupOptions,
   ProposeOptions,
+  PurgeOptions,
   ReadOptions,
   WaitOptions,
 } from "../options.ts";
@@ -44,6 +45,11 @@ export const READ_OPTIONS: CallShape<ReadOptions> = {
   ...FORWARD_OPTIONS,
   consistency: z.enum(["linearizable", "lease", "stale"]),
   minIndex: wholeNumber(0),
+};
+
+export const PURGE_OPTIONS: CallShape<PurgeOptions> = {
+  ...WAIT_OPTIONS,
+  step: z.enum(["prepare", "finish"]),
 };
 
 export const BACKUP_OPTIONS: CallShape<BackupOptions> = {

@@ -118,25 +118,29 @@ export class Snapshots {
   }
 
   /**
-   * Takes a snapshot, compacts the whole log before it, and then calls `erase`.
+   * Takes a snapshot, compacts the whole log before it, and then calls `drop`.
    * No entries are kept for slow followers or for transfers of older snapshots.
    */
-  async purge(wait: Wait, erase: () => Promise<void>): Promise<void> {
+  async purge(wait: Wait, drop: () => Promise<void>): Promise<void> {
     const index = await this.taker.request(wait);
-    this.#stopping.signal.throwIfAborted();
-    const compactAndErase = async () => {
+    await this.runPurgeStep(wait, async () => {
       this.#sender?.cancelBefore(index);
       this.#compactable = Math.max(this.#compactable, index);
       this.#compact();
-      if (this.#compacted >= index) return await erase();
+      if (this.#compacted >= index) return await drop();
       const message = "Cannot purge: the member is installing a snapshot";
       throw new RaftError("overloaded", message);
-    };
+    });
+  }
+
+  /** Starts `step` in a turn. Waits for it until the deadline or the member's stop. */
+  async runPurgeStep(wait: Wait, step: () => Promise<void>): Promise<void> {
+    this.#stopping.signal.throwIfAborted();
     await new Promise<void>((resolve, reject) => {
       const call = new PendingCall(wait, resolve, reject);
       this.#purges.add(call);
       this.#context.inTurn(() =>
-        compactAndErase().then(
+        step().then(
           () => this.#purges.resolve(call, undefined),
           (error) => this.#purges.reject(call, error),
         )

@@ -205,7 +205,12 @@ export class Operators {
     // Its queries already show the state as its own release would migrate it.
     const migrates = stored > 0 && runner?.canFork;
     const version = migrates ? Math.max(own, stored) : 0;
-    const done = handle?.purge().then(() => {
+    const purge = async () => {
+      if (seenIndex % 2 === 0) return await handle?.purge();
+      await handle?.purge({ step: "prepare" });
+      await handle?.purge({ step: "finish" });
+    };
+    const done = handle && purge().then(() => {
       if (isWitness) return "purgeDone";
       const { oldest = 0 } = handle.status().versions ?? {};
       if (oldest < version) {

@@ -230,6 +230,8 @@ export class SimDisk {
             () => storage.compact(group, through),
           );
         }),
+      dropOldSnapshots: (group) =>
+        call(async () => await storage.dropOldSnapshots?.(group)),
       purge: (group) => call(() => requirePurge(storage)(group)),
       snapshotWriter: (group, meta, options) =>
         call(async () => {

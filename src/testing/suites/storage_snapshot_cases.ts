@@ -68,6 +68,7 @@ export const SNAPSHOT_CASES: StorageCases = {
     await store(storage, metaAt(4, 1));
     await store(storage, metaAt(6, 1));
     await storage.compact(1, 6);
+    await storage.dropOldSnapshots?.(1);
     await storage.purge?.(1).catch((error) => {
       if (!isRaftError(error, "unsupported")) throw error;
     });

@@ -11,12 +11,19 @@ import {
 } from "../../support/admin/cluster.ts";
 import {
   addressOf,
+  type Hosts,
   WITH_WITNESS,
   withHosts,
 } from "../../support/catalog/hosts.ts";
 import { Journal } from "../../support/host/machines.ts";
 import { present } from "../../support/present.ts";
 import { until } from "../../support/waiting.ts";
+
+function recordRewrites({ disks }: Hosts, ids: number[]): void {
+  for (const [id, disk] of disks) {
+    disk.purge = () => Promise.resolve(void ids.push(id));
+  }
+}
 
 it("a purge visits a member that is added meanwhile", async () => {
   const cluster = await new InMemoryCluster().start(3);
@@ -64,6 +71,46 @@ it("a purge names a member that restarts meanwhile", () =>
       (await purged).text,
       "member 3 has not confirmed (The purge was interrupted)",
     );
+  }));
+
+it("the last step purges a member that has restarted, or knows no steps", () =>
+  withHosts(3, async (hosts) => {
+    const all = await hosts.startAll();
+    const earlier = present(all[1]).host;
+    const respond = earlier.respond.bind(earlier);
+    earlier.respond = (name, responder) =>
+      name.endsWith(".purgeStep") ? () => {} : respond(name, responder);
+    const [app] = all.map(({ host }) => adminApp(host, { token: TOKEN }));
+    const run = async (step: string) => {
+      const { json } = await call(present(app), "POST /purge", { step });
+      assertEquals(json, { members: [1, 2, 3] });
+    };
+    const rewritten: number[] = [];
+    recordRewrites(hosts, rewritten);
+    await run("prepare");
+    assertEquals(rewritten, []);
+    const { snapshotIndex } = present(all[2]).catalog.member.status();
+    await present(all[2]).host.stop();
+    const { catalog, host } = await hosts.start(3);
+    adminApp(host, { token: TOKEN });
+    recordRewrites(hosts, rewritten);
+    await run("finish");
+    assertEquals(rewritten.sort(), [1, 2, 3]);
+    assert(catalog.member.status().snapshotIndex > snapshotIndex);
+  }));
+
+it("a failed first step purges the members that have confirmed it", () =>
+  withHosts(3, async (hosts) => {
+    const all = await hosts.startAll();
+    const [app] = all.map(({ host }) => adminApp(host, { token: TOKEN }));
+    const rewritten: number[] = [];
+    recordRewrites(hosts, rewritten);
+    await Promise.all(all.map(({ catalog }) => catalog.member.barrier()));
+    await present(all[2]).host.stop();
+    const body = { step: "prepare" };
+    const refused = await call(present(app), "POST /purge", body);
+    assertRefused(refused, 503, "notPurged");
+    assertEquals(rewritten.sort(), [1, 2], refused.text);
   }));
 
 it("a purge fails while a host still stores a deleted group", () =>

@@ -154,6 +154,7 @@ export class MemoryDisk {
         this.#record("compact");
         return storage.compact(group, through);
       },
+      dropOldSnapshots: (group) => storage.dropOldSnapshots(group),
       purge: (group) => storage.purge(group),
       snapshotWriter: async (group, meta, options) => {
         this.#record("open");

@@ -63,6 +63,26 @@ export const ERASURE_BUGS: readonly Mutant[] = [
     }],
   },
   {
+    id: "purge-fails-during-rotation",
+    hazard: "–",
+    what: "a purge gives up while the writer switches to the next segment",
+    tests: WAL_TESTS,
+    patches: [{
+      find: `this.#hasSealed = true;`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "purge-joins-earlier-rewrite",
+    hazard: "–",
+    what: "a purge relies on a rewrite that began before its compaction",
+    tests: ["tests/unit/host/engine/storage_purges_test.ts"],
+    patches: [{
+      find: `this.#begun + 1;`,
+      replace: `this.#succeeded + 1;`,
+    }],
+  },
+  {
     id: "purge-skips-vacuum",
     hazard: "–",
     what: "the SQLite storage keeps its free pages",
