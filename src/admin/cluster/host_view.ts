@@ -223,9 +223,8 @@ export class HostView {
   resolve(text: string): number {
     const wanted = this.parse(text);
     if (typeof wanted === "number") return wanted;
-    const found = findCatalog(this.host)?.catalog.list()
-      .find(({ name }) => name === wanted);
-    if (found !== undefined) return found.group;
+    const found = findCatalog(this.host)?.groups.list.all.get(wanted);
+    if (found?.stage === "active") return found.group;
     if (this.#firstMember === undefined) throw this.absence();
     this.#ofCatalog?.groups.list.requireReadable();
     throw noSuchGroup(text, this.#ofCatalog?.groups.list.movedTo(wanted));
