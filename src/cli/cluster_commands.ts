@@ -26,7 +26,6 @@ import {
   membersSchema,
   purgedSchema,
   type PurgeStep,
-  purgeStepSchema,
   snapshotSchema,
   statusSchema,
 } from "../admin/schemas.ts";
@@ -516,29 +515,37 @@ export async function purge(call: Invocation): Promise<CliExitCode> {
         return send(path);
       },
     );
-  let preparedCount = 0;
+  const prepared: { group: number; selector: string }[] = [];
   const purgeAll = async () => {
     // Prepare the first group before listing the groups. It may be a catalog, and
     // this brings the member's list up to date.
     const first = await run("", "prepare");
     const { groups } = await servers.read("/groups", groupsSchema);
-    const done = new Set<number>();
-    // Prepare all groups first, so that each host rewrites its storage once.
-    for (const step of purgeStepSchema.options) {
-      await inParallel(groups, PARALLEL_PURGES, async ({ group, selector }) => {
-        if (done.has(group)) return;
-        const result = step === "prepare" && group === groups[0]?.group
-          ? first
-          : await run(`/groups/${encodeURIComponent(selector)}`, step);
-        if (step === "prepare") preparedCount++;
-        if (result === undefined) return;
-        done.add(group);
-        purged.push({ group, selector, ...result });
+    const failures: unknown[] = [];
+    /** Starts no further group after a failure. */
+    const runAll = (all: typeof prepared, step: PurgeStep) => {
+      const { length } = failures;
+      return inParallel(all, PARALLEL_PURGES, async ({ group, selector }) => {
+        if (failures.length > length) return;
+        try {
+          const result = step === "prepare" && group === groups[0]?.group
+            ? first
+            : await run(`/groups/${encodeURIComponent(selector)}`, step);
+          if (result === undefined) prepared.push({ group, selector });
+          else purged.push({ group, selector, ...result });
+        } catch (error) {
+          failures.push(error);
+        }
       });
-    }
+    };
+    // Prepare all groups first, so that each host rewrites its storage once.
+    await runAll(groups, "prepare");
+    // One group that is stuck must not keep the others from being erased.
+    await runAll(prepared, "finish");
+    if (failures.length > 0) throw failures[0];
   };
   const describe = () =>
-    `prepared ${preparedCount} groups, purged ${purged.length}`;
+    `prepared ${prepared.length} groups, purged ${purged.length}`;
   await showProgress(io, describe, purgeAll());
   call.print(
     { groups: purged.sort((a, b) => a.group - b.group) },

@@ -12,7 +12,7 @@ import { MemoryNetwork } from "@balsa/raft/testing";
 import { getRequestListener } from "@hono/node-server";
 import * as z from "zod";
 import { InMemoryCluster, TOKEN } from "../../support/admin/cluster.ts";
-import { balsa, withServer } from "../../support/cli/run.ts";
+import { balsa, type Ran, withServer } from "../../support/cli/run.ts";
 import { filesWith } from "../../support/file_search.ts";
 import { withVirtualTime } from "../../support/host/virtual_time.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
@@ -143,3 +143,61 @@ it("balsa purge names a member that it cannot reach, and fails", async () => {
     await cluster.stop();
   }
 });
+
+/** Runs the command against three groups, and records its requests to purge. */
+async function purgeWith(
+  statusOf: (request: string) => number,
+  check: (ran: Ran, requests: string[]) => void,
+): Promise<void> {
+  const cluster = await new InMemoryCluster({ realIo: true }).start(1);
+  const token = join(temporaryDirectory(), "token");
+  writeFileSync(token, TOKEN);
+  const requests: string[] = [];
+  const listener = getRequestListener(async (request) => {
+    const [, selector = "first", route] = new URL(request.url).pathname
+      .match(/^(?:\/groups\/(\w+))?\/(\w+)$/) ?? [];
+    if (route === "groups") {
+      const body = await (await cluster.at(1).app.fetch(request)).json();
+      const groups = ["first", "a", "b"].map((selector, group) => ({
+        ...body.groups[0],
+        group,
+        selector,
+      }));
+      return Response.json({ ...body, groups });
+    }
+    const { step = "whole" } = await request.json();
+    requests.push(`${step} ${selector}`);
+    const status = statusOf(`${step} ${selector}`);
+    const error = { code: "notPurged", message: `${selector} is stuck` };
+    const body = status === 200 ? { members: [1] } : { error };
+    return Response.json(body, { status });
+  }, { overrideGlobalObjects: false });
+  try {
+    await withServer(listener, async (at) => {
+      const ran = await balsa("purge", "--endpoint", at, "--token-file", token);
+      check(ran, requests.sort());
+    });
+  } finally {
+    await cluster.stop();
+  }
+}
+
+it("balsa purge finishes the prepared groups although another one fails", () =>
+  purgeWith((one) => one === "prepare a" ? 503 : 200, (ran, requests) => {
+    assertEquals([ran.code, ran.out], [1, ""]);
+    assertStringIncludes(ran.err, "a is stuck");
+    assertEquals(requests.filter((one) => one.startsWith("finish")), [
+      "finish b",
+      "finish first",
+    ]);
+  }));
+
+it("balsa purge runs one whole purge per group on a member that knows no steps", () =>
+  purgeWith((one) => one.startsWith("whole") ? 200 : 400, (ran, requests) => {
+    assertEquals([ran.code, ran.out.split("\n").length], [0, 3]);
+    assertEquals(requests.filter((one) => !one.startsWith("prepare")), [
+      "whole a",
+      "whole b",
+      "whole first",
+    ]);
+  }));

@@ -110,6 +110,17 @@ describe("A purge during a migration", () => {
   });
 });
 
+describe("A purge in two steps", () => {
+  test("does not rely on a preparation before one that has failed", async ({ leader }) => {
+    await leader.purge({ step: "prepare" });
+    const index = leader.status().snapshotIndex;
+    const signal = AbortSignal.abort(new Error("aborted"));
+    await assertRejects(() => leader.purge({ step: "prepare", signal }));
+    await leader.purge({ step: "finish" });
+    assert(leader.status().snapshotIndex > index);
+  });
+});
+
 describe("After a purge", () => {
   test("no member serves an earlier event, to a new or a stalled watch", async ({ client, leader, members }) => {
     const after = formatCursor(null, 0);

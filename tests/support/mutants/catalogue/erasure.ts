@@ -83,6 +83,16 @@ export const ERASURE_BUGS: readonly Mutant[] = [
     }],
   },
   {
+    id: "purge-keeps-earlier-preparation",
+    hazard: "–",
+    what: "after a failed first step, the last one confirms an earlier purge",
+    tests: ["tests/integration/host/member/purge_test.ts"],
+    patches: [{
+      find: `this.#erase = undefined;`,
+      replace: `if (step === "finish") this.#erase = undefined;`,
+    }],
+  },
+  {
     id: "purge-skips-vacuum",
     hazard: "–",
     what: "the SQLite storage keeps its free pages",
