@@ -17,6 +17,7 @@ import { runDetached } from "../util/async_context.ts";
 import { getOrAdd } from "../util/maps.ts";
 import { withResolvers } from "../util/tasks.ts";
 import type { HostEngine } from "./engine/host_engine.ts";
+import { StoragePurges } from "./engine/storage_purges.ts";
 import { Member } from "./member/member.ts";
 import {
   type Closable,
@@ -44,6 +45,7 @@ export type GroupSeed = (
 
 export class HostGroups {
   readonly tombstones: Tombstones = new Tombstones((one) => this.#write(one));
+  readonly purges: StoragePurges;
   readonly #engine: HostEngine;
   /** Groups found in the storage that have not started yet. */
   readonly #stored = new Map<GroupId, StoredGroup>();
@@ -58,6 +60,7 @@ export class HostGroups {
 
   constructor(engine: HostEngine) {
     this.#engine = engine;
+    this.purges = new StoragePurges(engine.storage);
   }
 
   /** The number of groups that are starting, running or stopping. */

@@ -349,7 +349,9 @@ export class LocalHost implements GroupHost {
     }
     this.#isNew = false;
     const afterStop = this.#use.onlyGroup && (() => this.stop());
-    const handle = { host: this, deployment: this.deployment, afterStop };
+    const { purges } = this.#groups;
+    const { deployment } = this;
+    const handle = { host: this, deployment, purges, afterStop };
     const start = () =>
       runDetached(() => startGroup(this.#parts, settings, machine, handle));
     if (machine !== undefined) {

@@ -34,7 +34,6 @@ import { Outbox } from "./outbox.ts";
 import { OwnershipGate } from "./ownership_gate.ts";
 import type { Participant } from "./participant.ts";
 import { PeerConnections } from "./peer_connections.ts";
-import { StoragePurges } from "./storage_purges.ts";
 import { Ticks } from "./ticks.ts";
 import { TurnLoop } from "./turn_loop.ts";
 import { WritePipeline } from "./write_pipeline.ts";
@@ -74,7 +73,6 @@ export class HostEngine implements TransportHandler {
   readonly storage: Storage;
   /** Id of this host's data directory. */
   readonly storageId: string;
-  readonly purges: StoragePurges;
   readonly transport: Transport;
   readonly log: Log;
   readonly directory: GroupDirectory = new GroupDirectory();
@@ -104,7 +102,6 @@ export class HostEngine implements TransportHandler {
     this.tickMs = tickMs;
     this.storage = storage;
     this.storageId = options.storageId;
-    this.purges = new StoragePurges(storage);
     this.transport = options.transport;
     this.log = log;
     this.observer = options.observer;
