@@ -540,6 +540,8 @@ export async function purge(call: Invocation): Promise<CliExitCode> {
     };
     // Prepare all groups first, so that each host rewrites its storage once.
     await runAll(groups, "prepare");
+    // A member that rewrites its storage may not respond to probes.
+    servers.pin();
     // One group that is stuck must not keep the others from being erased.
     await runAll(prepared, "finish");
     if (failures.length > 0) throw failures[0];

@@ -55,6 +55,8 @@ const MARGIN_MS = 1_000;
 const POLL_MS = 50;
 /** Interval at which a member is asked whether its purge still runs. */
 const WATCH_MS = 500;
+/** How often the last step of a purge is sent if it gets lost. */
+const FINISH_ATTEMPTS = 3;
 
 /** The operations on the groups of one host. */
 export class Operations {
@@ -69,6 +71,8 @@ export class Operations {
   readonly #isPurging: PeerOperation<null, boolean>;
   /** The number of purges that run on this host, by group. */
   readonly #purges = new Map<number, number>();
+  /** The members whose latest purge has completed its first step. */
+  readonly #prepared = new WeakSet<AnyGroup>();
 
   constructor(view: HostView, { timeoutMs }: AdminSettings) {
     this.#view = view;
@@ -225,20 +229,35 @@ export class Operations {
     throw unavailable("notPurged", message);
   }
 
-  /** Does not wait minutes for a member that is unreachable, or has restarted. */
+  /**
+   * Does not wait minutes for a member that is unreachable, or has restarted.
+   * The last step is more patient: `VACUUM` can block a host until its
+   * connections are closed, which loses requests and responses.
+   */
   async #purgeMember(
     group: number,
     id: number,
     step?: PurgeStep,
   ): Promise<number[]> {
     const target = { group, id, timeoutMs: this.#timeoutMs };
-    await this.#isPurging(target, null);
-    const timeoutMs = PURGE_MS + MARGIN_MS;
-    const purge = this.#requestPurge({ group, id, timeoutMs }, step);
+    if (step !== "finish") await this.#isPurging(target, null);
+    for (let left = step === "finish" ? FINISH_ATTEMPTS : 1; left > 0; left--) {
+      const timeoutMs = PURGE_MS + MARGIN_MS;
+      const purge = this.#requestPurge({ group, id, timeoutMs }, step);
+      const members = await this.#watchPurge(target, purge);
+      if (members !== undefined) return members;
+    }
+    throw new Error("The purge was interrupted");
+  }
+
+  /** Returns `undefined` once the member says that it runs no purge. */
+  async #watchPurge(
+    target: Target,
+    purge: Promise<number[]>,
+  ): Promise<number[] | void> {
     for (let isRunning = true;;) {
       const members = await Promise.race([purge, this.#view.pause(WATCH_MS)]);
-      if (members !== undefined) return members;
-      if (!isRunning) throw new Error("The purge was interrupted");
+      if (members !== undefined || !isRunning) return members;
       // A member is also silent while `VACUUM` blocks it.
       const check = this.#isPurging(target, null).catch(() => true);
       isRunning = await Promise.race([check, purge.then(() => true)]);
@@ -256,11 +275,18 @@ export class Operations {
 
   /** Returns the members that this one knows after its purge. */
   async #purgeHere(member: AnyGroup, step?: PurgeStep): Promise<number[]> {
-    if (!isWitness(member)) {
+    if (step !== "finish") this.#prepared.delete(member);
+    const isFirst = member.group === this.#view.first;
+    // A prepared member needs no quorum, which `VACUUM` may have cost it. Among
+    // many groups, only the first fails fast, or one election would end the run.
+    const isChecked = step === undefined ||
+      isFirst && !this.#prepared.has(member);
+    if (isChecked && !isWitness(member)) {
       await requireQuorum(member, "purge", this.#timeoutMs);
-      if (member.group === this.#view.first) await this.#waitForDeletions();
+      if (isFirst) await this.#waitForDeletions();
     }
     await member.purge({ step, timeoutMs: PURGE_MS });
+    if (step === "prepare") this.#prepared.add(member);
     return memberIds(member);
   }
 

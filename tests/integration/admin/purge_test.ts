@@ -17,7 +17,7 @@ import {
 } from "../../support/catalog/hosts.ts";
 import { Journal } from "../../support/host/machines.ts";
 import { present } from "../../support/present.ts";
-import { until } from "../../support/waiting.ts";
+import { sleep, until } from "../../support/waiting.ts";
 
 function recordRewrites({ disks }: Hosts, ids: number[]): void {
   for (const [id, disk] of disks) {
@@ -98,6 +98,37 @@ it("the last step purges a member that has restarted, or knows no steps", () =>
     assertEquals(rewritten.sort(), [1, 2, 3]);
     assert(catalog.member.status().snapshotIndex > snapshotIndex);
   }));
+
+for (const moment of ["before", "during"]) {
+  it(`the last step outlasts hosts that fall silent ${moment} their rewrite`, () =>
+    withHosts(3, async (hosts) => {
+      const all = await hosts.startAll();
+      const [app] = all.map(({ host }) => adminApp(host, { token: TOKEN }));
+      const run = (step: string) => call(present(app), "POST /purge", { step });
+      const cut = () => {
+        for (const from of [1, 2, 3]) {
+          for (const to of [1, 2, 3].filter((id) => id !== from)) {
+            hosts.network.block(addressOf(from), addressOf(to));
+          }
+        }
+      };
+      await run("prepare");
+      const rewritten: number[] = [];
+      for (const [id, disk] of hosts.disks) {
+        disk.purge = async () => {
+          await sleep(100);
+          if (rewritten.push(id) === 1) cut();
+          await sleep(100);
+        };
+      }
+      if (moment === "before") cut();
+      const finished = run("finish");
+      await sleep(30_000);
+      hosts.network.heal();
+      assertEquals((await finished).json, { members: [1, 2, 3] });
+      assertEquals(rewritten.sort(), [1, 2, 3]);
+    }));
+}
 
 it("a failed first step purges the members that have confirmed it", () =>
   withHosts(3, async (hosts) => {

@@ -89,7 +89,7 @@ export const ERASURE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/host/member/purge_test.ts"],
     patches: [{
       find: `this.#erase = undefined;`,
-      replace: `if (step === "finish") this.#erase = undefined;`,
+      replace: ``,
     }],
   },
   {
