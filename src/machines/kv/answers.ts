@@ -5,6 +5,7 @@
  * @module
  */
 import type { ReaderBudget } from "../../contracts/machine_internals.ts";
+import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
 import { noop } from "../../util/tasks.ts";
 import {
   contains,
@@ -12,6 +13,7 @@ import {
   isReserved,
   lockKey,
   prefixRange,
+  type SortRange,
   toSortRange,
 } from "./key_order.ts";
 import type { Lease } from "./leases.ts";
@@ -26,6 +28,7 @@ import type {
   KvWatchFilter,
   KvWatchOptions,
 } from "./types.ts";
+import type { Waiters } from "./waiters.ts";
 
 const LOCKS = prefixRange(lockKey(""));
 /** Approximate size of a change without its value. */
@@ -53,24 +56,32 @@ export function toItem(
   };
 }
 
+/** Returns the ranges of the keys that a filter selects. */
+function toRanges({ key, locks, prefix, range }: KvWatchFilter): SortRange[] {
+  const one = range ?? (key === undefined ? undefined : { key });
+  let keys = prefixRange(prefix ?? "");
+  if (one !== undefined) {
+    const { from, to } = toSortRange(one);
+    keys = {
+      from: prefix && keys.from > from ? keys.from : from,
+      to: prefix && keys.to < to ? keys.to : to,
+    };
+  }
+  return locks === true ? [keys, LOCKS] : [keys];
+}
+
 /** Selects changes and groups them by revision. */
 export function* toRevisions(
   changes: readonly Change[],
   filter: KvWatchFilter,
   isShared: boolean,
 ): Generator<KvRevision, void, undefined> {
-  const { key, previous = false, range } = filter;
-  const one = range ?? (key === undefined ? undefined : { key });
-  const ranges = one === undefined ? [] : [toSortRange(one)];
-  if (one === undefined || filter.prefix) {
-    ranges.push(prefixRange(filter.prefix ?? ""));
-  }
+  const { previous = false } = filter;
+  const ranges = toRanges(filter);
   let found: { revision: number; changes: KvChange[] } | undefined;
   for (const change of changes) {
     const { revision, sortKey } = change;
-    const isWatched = ranges.every((range) => contains(range, sortKey)) ||
-      filter.locks === true && contains(LOCKS, sortKey);
-    if (!isWatched) continue;
+    if (!ranges.some((range) => contains(range, sortKey))) continue;
     const key = fromSortKey(sortKey);
     if (found?.revision !== revision) {
       if (found !== undefined) yield found;
@@ -100,43 +111,73 @@ interface WatchableKv {
   readonly oldestRevision: number;
   readonly revision: number;
   readonly watchers: Set<KvWatcher>;
-  changed(signal?: AbortSignal): Promise<void>;
   changesAfter(
     revision: number,
     filter: KvWatchFilter,
   ): Iterable<KvRevision> | null;
 }
 
+/** The private parts of a `KvMachine`, which it may replace during a watch. */
+interface WatchedParts {
+  budget(): ReaderBudget | undefined;
+  content(): {
+    readonly store: { readonly revision: number };
+    readonly waiters: Waiters;
+  };
+}
+
 /** See `watch` of `KvMachine`. Ends when the signal aborts. */
 export async function* watchMachine(
   machine: WatchableKv,
-  { after, signal, ...filter }: KvWatchOptions & { readonly after: number },
-  budget: () => ReaderBudget | undefined,
+  { after, signal, ...filter }: KvWatchOptions & {
+    readonly after: number;
+    readonly signal: AbortSignal;
+  },
+  { budget, content }: WatchedParts,
 ): AsyncGenerator<KvRevision | { readonly compacted: number }, void> {
-  const isOver = () => signal?.aborted === true;
+  const ranges = toRanges(filter);
   const watcher = { last: after };
+  let [wake, cancel] = [noop, noop];
+  const onAbort = () => wake();
+  // A watch that has read everything needs no history until one of its keys
+  // changes. It then continues with the revision of that change.
+  const untilChanged = () =>
+    new Promise<void>((resolve) => {
+      const { store, waiters } = content();
+      wake = resolve;
+      machine.watchers.delete(watcher);
+      cancel = waiters.onChange(ranges, () => {
+        watcher.last = Math.max(watcher.last, store.revision);
+        machine.watchers.add(watcher);
+        resolve();
+      });
+    });
   machine.watchers.add(watcher);
+  addOnAbort(signal, onAbort);
   try {
-    await budget()?.resume(noop);
-    while (!isOver()) {
+    while (!signal.aborted) {
+      await budget()?.resume(noop);
+      if (signal.aborted) return;
       const revisions = machine.changesAfter(watcher.last, filter);
       if (revisions === null) {
         yield { compacted: machine.oldestRevision };
         return;
       }
-      watcher.last = Math.max(watcher.last, machine.revision);
+      const changed = untilChanged();
       for (const revision of revisions) {
         const weight = revision.changes.reduce(addWeight, 0);
         if (weight > 1 || budget()?.hasTime === false) {
           await budget()?.resume(noop, Math.ceil(weight));
-          if (isOver()) return;
+          if (signal.aborted) return;
         }
         yield revision;
-        if (isOver()) return;
+        if (signal.aborted) return;
       }
-      if (machine.revision <= watcher.last) await machine.changed(signal);
+      await changed;
     }
   } finally {
+    cancel();
+    removeOnAbort(signal, onAbort);
     machine.watchers.delete(watcher);
   }
 }

@@ -1,11 +1,13 @@
 import { machineWith } from "../../../support/machines/kv/support.ts";
 import { assert, assertEquals } from "@std/assert";
-import { describe, it } from "node:test";
+import fc from "fast-check";
+import { describe, it, mock } from "node:test";
 import {
   KV_LIMITS,
   type KvCommand,
   KvMachine,
   type KvRevision,
+  type KvWatchFilter,
 } from "../../../../src/machines/kv/mod.ts";
 import { utf8 } from "../../../support/rsm/support.ts";
 
@@ -71,6 +73,89 @@ describe("KvMachine.watch()", () => {
     assertEquals(keysOf((await watch.next()).value), removed);
     assertEquals(keysOf((await watch.next()).value), ["c"]);
     await watch.return();
+  });
+
+  it("wakes only for its own keys, and outlives the history of all others", async () => {
+    const key = fc.string({
+      unit: fc.constantFrom(..."abä"),
+      minLength: 1,
+      maxLength: 3,
+    });
+    const filter: fc.Arbitrary<KvWatchFilter> = fc.record({
+      key,
+      prefix: key,
+      range: fc.record({ key, end: fc.option(key) }),
+      locks: fc.boolean(),
+    }, { requiredKeys: [] });
+    const command = fc.oneof(
+      key.map(put),
+      key.map((key) => ({ type: "delete", key } as const)),
+      key.map((
+        name,
+      ) => ({ type: "lock", name, owner: "o", ttlMs: 9_000 } as const)),
+      fc.uniqueArray(key, { maxLength: 6 }).map((
+        keys,
+      ) => ({ type: "txn", then: keys.map(put) } as const)),
+    );
+    const batches = fc.array(fc.array(command, { maxLength: 6 }), {
+      minLength: 10,
+    });
+    const settle = async () => {
+      for (let turn = 0; turn < 100; turn++) await null;
+    };
+    const property = fc.asyncProperty(
+      fc.array(filter, { minLength: 20 }),
+      batches,
+      async (filters, batches) => {
+        const machine = machineWith({ history: 2 });
+        const model = machineWith({ history: "manual" });
+        const reads = mock.method(machine, "changesAfter");
+        const watches = filters.map((filter) => {
+          const [watch, seen] = [machine.watch(filter), [] as unknown[]];
+          void (async () => {
+            for await (const next of watch) seen.push(next);
+          })();
+          return { filter, seen, watch };
+        });
+        await settle();
+        for (const commands of batches) {
+          const { revision } = model;
+          reads.mock.resetCalls();
+          for (const one of [machine, model]) run(one, ...commands);
+          await settle();
+          let matchCount = 0;
+          for (const { filter, seen } of watches) {
+            const expected = [...model.changesAfter(revision, filter) ?? []];
+            assertEquals(seen.splice(0), expected);
+            if (expected.length > 0) matchCount++;
+          }
+          assertEquals(reads.mock.callCount(), matchCount);
+        }
+        for (const { watch } of watches) await watch.return();
+        run(machine, put("a"));
+        assertEquals(machine.watchers.size, 0);
+      },
+    );
+    await fc.assert(property, { numRuns: 30, seed: 1 });
+  });
+
+  it("continues after a snapshot, unless that leaves a gap", async () => {
+    for (const history of [100, 2]) {
+      const machine = machineWith({ history });
+      const source = machineWith({ history });
+      const watch = machine.watch({ key: "a" });
+      const next = watch.next();
+      for (const key of "bcdefgh") {
+        for (const one of [machine, source]) run(one, put(key));
+        await null;
+      }
+      for (const key of "abcdefg") run(source, put(key));
+      await machine.restore(source.snapshot().chunks());
+      const { value } = await next;
+      if (history === 100) assertEquals(keysOf(value), ["a"]);
+      else assertEquals(value, { compacted: machine.oldestRevision });
+      await watch.return();
+    }
   });
 
   it("starts at the time of the call", async () => {
