@@ -28,9 +28,12 @@ import {
   Turns,
 } from "./service.ts";
 import { type EtcdStore, keyValue } from "./store.ts";
+import { WatchIndex } from "./watch_index.ts";
 
 /** Smallest lag, in revisions, that triggers an early progress notification. */
 const MIN_PROGRESS_REVISIONS = 100;
+/** Revisions between two searches for watches that need such a notification. */
+const PROGRESS_CHECK_REVISIONS = 20;
 /** Approximate size of a batch of events. */
 const BATCH_BYTES = 1024 * 1024;
 /** Maximum size of a stream's unsent events. */
@@ -64,6 +67,7 @@ interface Batch {
 type SortedChange = readonly [sortKey: string, change: KvChange];
 
 interface Watch {
+  readonly stream: WatchStream;
   readonly id: WatchId;
   /** Approximate memory that the watch needs without its events. */
   readonly size: number;
@@ -90,7 +94,7 @@ interface Watch {
 }
 
 /** The watches of all clients. */
-export class Watches {
+export class Watches implements KvWatcher {
   readonly method: StreamMethod = stream(
     "WatchRequest",
     "WatchResponse",
@@ -103,6 +107,9 @@ export class Watches {
   count = 0;
   /** Approximate memory that the watches need without their events. */
   bytes = 0;
+  /** Each change up to this revision has woken the streams that watch its key. */
+  last = 0;
+  readonly index: WatchIndex<Watch> = new WatchIndex();
   readonly #streams = new Set<WatchStream>();
   #following: AbortController | undefined;
 
@@ -113,9 +120,10 @@ export class Watches {
 
   add(stream: WatchStream): void {
     this.#streams.add(stream);
-    this.store.machine.watchers.add(stream);
     if (this.#following !== undefined) return;
     this.#following = new AbortController();
+    this.last = this.store.machine.revision;
+    this.store.machine.watchers.add(this);
     void this.#follow(this.#following.signal);
   }
 
@@ -123,6 +131,7 @@ export class Watches {
     this.#streams.delete(stream);
     this.store.machine.watchers.delete(stream);
     if (this.#streams.size > 0) return;
+    this.store.machine.watchers.delete(this);
     this.#following?.abort();
     this.#following = undefined;
   }
@@ -133,27 +142,41 @@ export class Watches {
    */
   async #follow(signal: AbortSignal): Promise<void> {
     const { machine } = this.store;
-    while (!signal.aborted) {
-      const after = machine.revision;
+    let checked = this.last;
+    for (;;) {
       await machine.changed(signal);
-      const keys = this.#keysAfter(after);
-      for (const stream of this.#streams) stream.advance(after, keys);
+      if (signal.aborted) return;
+      const { revision } = machine;
+      for (const stream of this.#findStreams()) stream.wake();
+      if (revision - checked >= PROGRESS_CHECK_REVISIONS) {
+        checked = revision;
+        for (const stream of this.#streams) stream.checkProgress(revision);
+      }
+      this.last = revision;
     }
   }
 
   /**
-   * Returns sort keys, or `null` if they are unknown or too many for one turn.
+   * Returns the streams that watch a new change. Returns all streams if the
+   * changes are unknown, or too many for one turn.
    */
-  #keysAfter(revision: number): string[] | null {
-    const revisions = this.store.machine.changesAfter(revision);
-    if (revisions === null) return null;
-    const keys: string[] = [];
+  #findStreams(): ReadonlySet<WatchStream> {
+    const revisions = this.store.machine.changesAfter(this.last);
+    if (revisions === null) return this.#streams;
+    const streams = new Set<WatchStream>();
+    let checks = 0;
     for (const { changes } of revisions) {
-      const count = keys.length + changes.length;
-      if (count * Math.max(this.count, 1) > CHECKS_PER_TURN) return null;
-      for (const change of changes) keys.push(toSortKey(changedKey(change)));
+      for (const change of changes) {
+        const sortKey = toSortKey(changedKey(change));
+        const near = this.index.findNear(sortKey);
+        checks += 1 + near.length;
+        if (checks > CHECKS_PER_TURN) return this.#streams;
+        for (const { range, stream } of near) {
+          if (contains(range, sortKey)) streams.add(stream);
+        }
+      }
     }
-    return keys;
+    return streams;
   }
 }
 
@@ -162,7 +185,8 @@ export class Watches {
  *
  * All watches share one cursor into the machine's history. It advances only as
  * the client reads, which bounds the memory of a slow client. If the cursor
- * falls out of the history, the watches are cancelled as compacted.
+ * falls out of the history, the watches are cancelled as compacted. While a
+ * stream has no task, `Watches.last` stands in for its cursor.
  */
 class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   readonly #all: Watches;
@@ -170,6 +194,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   readonly #client: Client<WatchResponse>;
   readonly #turns: Turns;
   readonly #watches = new Map<WatchId, Watch>();
+  readonly #index = new WatchIndex<Watch>();
   /** Approximate size of the events of all watches. */
   #pendingBytes = 0;
   #nextId = 0;
@@ -201,26 +226,20 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     );
   }
 
-  /**
-   * Handles new changes in the machine.
-   *
-   * @param keys The sort keys of all changes after the revision `after`, if
-   *   known.
-   */
-  advance(after: number, keys: readonly string[] | null): void {
-    const { revision } = this.#store.machine;
-    const concerns = (watch: Watch) =>
-      keys === null || keys.some((key) => contains(watch.range, key)) ||
-      this.#needsProgress(watch, revision);
-    const isUpToDate = this.#queued === 0 && this.last >= after;
-    if (isUpToDate && ![...this.#watches.values()].some(concerns)) {
-      this.last = this.#flushed = revision;
-    } else if (!this.#isWoken) {
-      this.#isWoken = true;
-      void this.#next(() => {
-        this.#isWoken = false;
-        return this.#sendChanges();
-      });
+  /** Sends the latest changes soon. */
+  wake(): void {
+    if (this.#isWoken || this.#isClosed) return;
+    this.#isWoken = true;
+    void this.#next(() => {
+      this.#isWoken = false;
+      return this.#sendChanges();
+    });
+  }
+
+  /** Wakes the stream if a watch needs a progress notification at `revision`. */
+  checkProgress(revision: number): void {
+    for (const watch of this.#watches.values()) {
+      if (this.#needsProgress(watch, revision)) return this.wake();
     }
   }
 
@@ -261,6 +280,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
    * may have been compacted.
    */
   interrupt(): void {
+    this.#skipIdle();
     for (const { id: watchId, sent } of this.#watches.values()) {
       if (sent < this.#flushed) void this.#send({ watchId }, this.#flushed);
     }
@@ -276,6 +296,8 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   #insert(watch: Watch): void {
     if (this.#isClosed) return;
     this.#watches.set(watch.id, watch);
+    this.#index.add(watch);
+    this.#all.index.add(watch);
     this.#all.count += 1;
     this.#all.bytes += watch.size;
   }
@@ -284,6 +306,8 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   #remove(id: WatchId): boolean {
     const watch = this.#watches.get(id);
     if (watch === undefined) return false;
+    this.#index.delete(watch);
+    this.#all.index.delete(watch);
     this.#all.count -= 1;
     this.#all.bytes -= watch.size;
     return this.#watches.delete(id);
@@ -294,7 +318,10 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
    * it has no watches and cannot get new ones.
    */
   #next(work: () => Promise<void>): Promise<void> {
+    const { watchers } = this.#store.machine;
+    this.#skipIdle();
     this.#queued += 1;
+    watchers.add(this);
     this.#turn = this.#turn.then(async () => {
       if (this.#isClosed) return;
       await work();
@@ -302,8 +329,18 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
         this.#client.end();
       }
     }).catch((error) => this.#client.end(error))
-      .finally(() => this.#queued -= 1);
+      .finally(() => {
+        // A watch that this task has added may have missed its wake-up.
+        if (this.#queued === 1 && this.last < this.#all.last) this.wake();
+        if (--this.#queued === 0) watchers.delete(this);
+      });
     return this.#turn;
+  }
+
+  /** Moves an idle stream past the changes that have not woken it. */
+  #skipIdle(): void {
+    if (this.#queued > 0 || this.last >= this.#all.last) return;
+    this.last = this.#flushed = this.#all.last;
   }
 
   async #create(request: Message<"WatchCreateRequest">): Promise<void> {
@@ -341,6 +378,7 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     // Copy the fields, because keeping the request could pin a large buffer.
     const { fragment, prevKv, progressNotify } = request;
     const watch: Watch = {
+      stream: this,
       id,
       size: WATCH_BYTES + 2 * (key.length + rangeEnd.length),
       range: toSortRange(range),
@@ -397,19 +435,33 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
         continue;
       }
       this.last = batch.through;
-      const watches = [...this.#watches.values()];
+      const changed = new Set<Watch>();
       for (const { changes, revision } of batch.revisions) {
         const sorted = withSortKeys(changes);
-        for (const watch of watches) {
+        for (const watch of await this.#findWatches(sorted)) {
+          changed.add(watch);
           if (revision >= watch.from) await this.#add(watch, sorted, revision);
         }
       }
-      for (const watch of watches) await this.#flush(watch);
+      for (const watch of changed) await this.#flush(watch);
       this.#flushed = batch.through;
-      for (const watch of watches) {
+      for (const watch of this.#watches.values()) {
         if (this.#needsProgress(watch)) await this.#sendProgress(watch);
       }
     }
+  }
+
+  async #findWatches(changes: readonly SortedChange[]): Promise<Set<Watch>> {
+    const watches = new Set<Watch>();
+    for (const [sortKey] of changes) {
+      const near = this.#index.findNear(sortKey);
+      for (const watch of near) {
+        if (contains(watch.range, sortKey)) watches.add(watch);
+      }
+      await this.#turns.take(1 + near.length);
+      if (watches.size === this.#watches.size) break;
+    }
+    return watches;
   }
 
   /** Returns the next changes, or `null` if they are not in the history. */

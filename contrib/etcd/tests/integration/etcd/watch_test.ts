@@ -1,4 +1,5 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
+import fc from "fast-check";
 import { describe, it, mock } from "node:test";
 import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
 import { JSON_FORMAT } from "../../../etcd/json.ts";
@@ -273,6 +274,88 @@ describe("watches of EtcdServer", () => {
       assertEquals(after, [["header"], ["header", "watch_id"]]);
     }));
 
+  it("wake only for their own keys, and outlive the history of all others", () =>
+    withMembers(1, async (member) => {
+      assert(member !== undefined);
+      const key = fc.stringMatching(/^[a-d]{1,3}$/);
+      const range = fc.tuple(key, fc.option(key)).map(([from, to]) => ({
+        from,
+        to: to !== null && to > from ? to : `${from}\0`,
+      }));
+      const streams = fc.array(fc.array(range, { maxLength: 3 }), {
+        minLength: 8,
+      });
+      const batches = fc.array(fc.array(key, { minLength: 1, maxLength: 6 }), {
+        minLength: 10,
+      });
+      const property = fc.asyncProperty(
+        streams,
+        batches,
+        async (streams, batches) => {
+          const machine = new KvMachine();
+          const apply = (commands: readonly KvCommand[]) =>
+            machine.apply(
+              commands.map((command) => ({ index: 1, term: 1, command })),
+            );
+          apply([{ type: "setHistory", changes: 2, bytes: 1_000 }]);
+          const store = new EtcdStore({ group: member.group, machine });
+          store.prepare = () => Promise.resolve();
+          const { method } = new Watches(store, 60_000);
+          const clients = await Promise.all(streams.map(async (ranges) => {
+            const seen: string[] = [];
+            const receiver = method.open(JSON_FORMAT, {
+              send(response) {
+                const { canceled, events = [], watch_id: id = 0 } = Object(
+                  response,
+                );
+                if (canceled) seen.push("canceled");
+                for (const { kv } of events) {
+                  seen.push(`${id} ${kv.mod_revision}`);
+                }
+                return Promise.resolve();
+              },
+              end: (error) => assertEquals(error, undefined),
+            });
+            for (const { from, to } of ranges) {
+              await receiver.receive({
+                create_request: {
+                  key: btoa(from),
+                  range_end: btoa(to),
+                  start_revision: 1,
+                },
+              });
+            }
+            return { ranges, receiver, seen };
+          }));
+          const reads = mock.method(machine, "changesAfter");
+          try {
+            for (const keys of batches) {
+              const first = machine.revision + 1;
+              reads.mock.resetCalls();
+              apply(keys.map(put));
+              await new Promise((next) => setTimeout(next));
+              let matchCount = 0;
+              for (const { ranges, seen } of clients) {
+                const expected = ranges.flatMap(({ from, to }, id) =>
+                  keys.flatMap((key, at) =>
+                    key >= from && key < to ? [`${id} ${first + at}`] : []
+                  )
+                );
+                assertEquals(seen.splice(0).sort(), expected.sort());
+                if (expected.length > 0) matchCount++;
+              }
+              // One read finds the streams.
+              assertEquals(reads.mock.callCount(), 1 + matchCount);
+            }
+          } finally {
+            for (const { receiver } of clients) receiver.close();
+          }
+          assertEquals(machine.watchers.size, 0);
+        },
+      );
+      await fc.assert(property, { numRuns: 15, seed: 1 });
+    }));
+
   it("yield to the event loop while matching a large number of changes", () =>
     withMembers(1, async (member) => {
       assert(member !== undefined);
@@ -289,9 +372,13 @@ describe("watches of EtcdServer", () => {
         end: (error) => assertEquals(error, undefined),
       });
       await group.propose(put("a"));
+      const digits = { key: btoa("0"), "range_end": btoa(":") };
       for (let count = 0; count < 500; count++) {
-        await receiver.receive({ create_request: { key: btoa("999") } });
+        await receiver.receive({
+          create_request: { ...digits, filters: ["NOPUT"] },
+        });
       }
+      await receiver.receive({ create_request: { key: btoa("999") } });
       const commands = Array.from({ length: 1_000 }, (_, at) => put(`${at}`));
       let applied = -1;
       void machine.changed().then(() => applied = tick);
