@@ -89,6 +89,17 @@ export class SizeMeter {
       this.values += bytes >> 1;
       this.addBytes(1 + bytes);
     } else this.addBytes(typeof value === "string" ? 1 + value.length : 1);
+    if (typeof value === "object") this.checkFit(value);
+  }
+
+  /** Refuses a collection whose items cannot fit, before anything lists them. */
+  checkFit(value: unknown): void {
+    const length = Array.isArray(value)
+      ? value.length
+      : isInstance(value, Map) || isInstance(value, Set)
+      ? value.size
+      : 0;
+    if (this.values + length > this.#maxValues) this.addValues(length);
   }
 
   addValues(count: number): void {

@@ -120,20 +120,19 @@ const float = new DataView(new ArrayBuffer(8));
 
 /** @throws {TypeError | RangeError} If `key` is not a {@linkcode TableKey}. */
 export function encodeKey(key: unknown): string {
+  checkLength(key);
   const sortKey = Array.isArray(key)
     ? `t${[...key].map(encodePart).join("")}`
     : encodePart(key);
   // The tag and the terminator of a string do not count.
   const length = sortKey.length - 2;
   if (length <= MAX_KEY_LENGTH) return sortKey;
-  throw usageError(
-    `Cannot use the key: it has ${length} characters, expected at most ${MAX_KEY_LENGTH}`,
-    RangeError,
-  );
+  throw tooLongError(`${length} characters`);
 }
 
 /** Like {@linkcode encodeKey}, but refuses a key that would not decode to itself. */
 export function encodeStoredKey(key: unknown): string {
+  checkLength(key);
   const isTuple = Array.isArray(key);
   const isNegativeZero = (part: unknown) => Object.is(part, -0);
   if (isTuple ? key.some(isNegativeZero) : isNegativeZero(key)) {
@@ -144,6 +143,23 @@ export function encodeStoredKey(key: unknown): string {
   if (!isTuple || isPlainArray(key)) return encodeKey(key);
   throw usageError(
     "Cannot store the key: a tuple key must be a plain array, without a subclass or extra properties",
+  );
+}
+
+/** Refuses a key that cannot fit, before anything reads its content. */
+function checkLength(key: unknown): void {
+  if (typeof key === "string" && key.length > MAX_KEY_LENGTH) {
+    throw tooLongError(`${key.length} characters`);
+  }
+  if (!Array.isArray(key)) return;
+  if (key.length > MAX_KEY_LENGTH) throw tooLongError(`${key.length} parts`);
+  for (const part of key) if (typeof part === "string") checkLength(part);
+}
+
+function tooLongError(size: string): Error {
+  return usageError(
+    `Cannot use the key: it has ${size}, expected at most ${MAX_KEY_LENGTH}`,
+    RangeError,
   );
 }
 

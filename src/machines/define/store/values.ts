@@ -100,6 +100,7 @@ function copyPart(
   path: (string | number)[],
   depth: number,
 ): unknown {
+  if (typeof value === "object") meter.checkFit(value);
   const kind = classify(value, depth);
   if (kind === undefined) {
     const at = path.slice(0, depth);
@@ -116,9 +117,11 @@ function copyPart(
     }
     return copy;
   }
+  const keys = Object.keys(value as object);
+  meter.checkFit(keys);
   // Spreading keeps the shape, which is faster than adding each property.
   const copy: Record<string, unknown> = { ...value as object };
-  for (const key of Object.keys(copy)) {
+  for (const key of keys) {
     path[depth] = key;
     meter.addBytes(key.length);
     const item = copy[key];

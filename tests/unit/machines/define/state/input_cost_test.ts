@@ -1,14 +1,23 @@
 /** The cost of a value is bounded by its structure before it is paid. */
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
+import fc from "fast-check";
 import { defineMachine, Table } from "../../../../../mod.ts";
 import { encodeBatch } from "../../../../../src/codec/batch.ts";
 import { encodeCbor } from "../../../../../src/codec/cbor.ts";
 import {
   MAX_INPUT_VALUES,
   MAX_VALUES,
+  SizeMeter,
 } from "../../../../../src/codec/value_size.ts";
-import { encodeKey } from "../../../../../src/machines/define/store/keys.ts";
+import {
+  encodeKey,
+  encodeStoredKey,
+} from "../../../../../src/machines/define/store/keys.ts";
+import {
+  copyValue,
+  encodeBorrowed,
+} from "../../../../../src/machines/define/store/values.ts";
 import { KvMachine } from "../../../../../src/machines/kv/mod.ts";
 import {
   CommandCodec,
@@ -125,6 +134,63 @@ for (const [shape, create] of Object.entries(SHAPES)) {
     });
   });
 }
+
+describe("a collection with too many items", () => {
+  it("is refused by its length, before any item is read", () => {
+    const touch = () => assert(false, "An item was read");
+    const guard = <T extends object>(items: T) =>
+      Object.defineProperty(items, Symbol.iterator, { value: touch });
+    const array = new Proxy(times(MAX_VALUES + 1, () => 0), {
+      ownKeys: () => touch() ?? [],
+      get: (items, name) => name === "0" ? touch() : Reflect.get(items, name),
+    });
+    const set = guard(new Set(times(MAX_VALUES + 1, (at) => at)));
+    const map = guard(new Map(times(MAX_VALUES + 1, (at) => [at, 0])));
+    const probe = createProbe();
+    const leader = new Leader(probe.newMachine);
+    const codec = new CommandCodec({ command: accepting() });
+    for (const value of [array, set, map]) {
+      for (probe.value of [value, { at: [value] }]) {
+        for (const name of ["result", "row", "event"]) {
+          assertTooLarge(() => leader.call(name), MAX_VALUES);
+        }
+        assertTooLarge(() => leader.call("timer"), MAX_INPUT_VALUES);
+        assertTooLarge(() => leader.ask("take", probe.value), MAX_INPUT_VALUES);
+        assertTooLarge(() => codec.encode(probe.value), MAX_VALUES);
+      }
+    }
+    for (const encode of [encodeKey, encodeStoredKey]) {
+      assertThrows(() => encode(array), RangeError, "parts");
+    }
+  });
+
+  it("is refused only if it exceeds a limit", () => {
+    const value = fc.anything({
+      withMap: true,
+      withSet: true,
+      key: fc.constantFrom("a", "bb", "ccc"),
+      values: [fc.nat(), fc.string(), fc.uint8Array()],
+    });
+    const property = fc.property(fc.array(value), (value) => {
+      const exact = new SizeMeter(Infinity, Infinity);
+      exact.add(value);
+      const { bytes, values } = exact;
+      const checks = [
+        (meter: SizeMeter) => meter.add(value),
+        (meter: SizeMeter) => encodeBorrowed(value, () => "it", meter),
+        (meter: SizeMeter) => copyValue(value, "it", meter),
+      ];
+      for (const run of checks) {
+        const within = (bytes: number, values: number) => () =>
+          run(new SizeMeter(bytes, values));
+        within(bytes, values)();
+        assertThrows(within(bytes - 1, values), RangeError);
+        assertThrows(within(bytes, values - 1), RangeError);
+      }
+    });
+    fc.assert(property, { numRuns: 300, seed: 1 });
+  });
+});
 
 describe("the cost of a call", () => {
   it("is not paid for an import of 200 orders with 1,000 lines", () => {
