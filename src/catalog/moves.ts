@@ -13,7 +13,10 @@ import * as z from "zod/mini";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { LOST_PLAN } from "../host/health/problems.ts";
 import type { LocalGroup } from "../host/local_group.ts";
+import { joinSignals } from "../util/aborts.ts";
+import type { Clock } from "../util/clock.ts";
 import { noop } from "../util/tasks.ts";
+import { sleep } from "../util/timers.ts";
 import {
   type CallSteps,
   type CatalogWait,
@@ -51,6 +54,19 @@ export const RELEASE = "balsa.catalog.release";
 /** A restore does not wait much longer for a silent host either. */
 const RELEASE_MS = 1_000;
 
+/** Asks a host to end its current uploads for a plan once they stall. */
+export const PREEMPT = "balsa.catalog.preempt";
+/** An upload that has sent nothing for this long gives way to a new mover. */
+const STALLED_MS = 1_000;
+
+/** A backup that a mover is sending to this host. */
+interface Upload {
+  readonly planId: string;
+  readonly ending: AbortController;
+  /** When the restore began to wait for the next chunk, or `Infinity`. */
+  waitingSince: number;
+}
+
 const GROUP_STATE = z.object({
   group: z.int(),
   bytes: z.number(),
@@ -74,6 +90,7 @@ export const MOVE_STEPS = {
   begin: [MOVE_PLAN, MOVE_PLAN],
   fence: [MOVE_PLAN, z.null()],
   inspect: [MOVE_PLAN, ARRIVAL],
+  preempt: [MOVE_PLAN, z.null()],
   decide: [MOVE_PLAN, ARRIVAL],
   finish: [MOVE_PLAN, z.null()],
   cancel: [MOVE_PLAN, z.null()],
@@ -94,6 +111,7 @@ type MoveSteps = {
 export class Moves implements MoveSteps {
   readonly #groups: LocalGroups;
   readonly #steps: CallSteps;
+  readonly #uploads = new Set<Upload>();
 
   constructor(steps: CallSteps) {
     this.#groups = steps.groups;
@@ -165,20 +183,76 @@ export class Moves implements MoveSteps {
   async receive(
     name: string,
     move: MovePlan,
-    options: GroupRestoreOptions,
+    options: GroupRestoreOptions & {
+      readonly backup: AsyncIterable<Uint8Array>;
+    },
   ): Promise<LocalGroup> {
     // A recovery may have lost this cluster's refusal of the plan.
     if (!isDestination(this.#cluster, move)) {
       const wait = this.#steps.begin("move", name);
       throw conflict(wait, "this is not its destination");
     }
-    const all = { ...options, timers: "keep" } as const;
+    const ending = new AbortController();
+    const upload = { planId: move.id, ending, waitingSince: Infinity };
+    const { clock } = this.#groups.options.host;
+    const backup = trackWaits(options.backup, upload, clock);
+    const { release, signal } = joinSignals(ending.signal, options.signal);
+    const all = { ...options, backup, signal, timers: "keep" } as const;
     const purpose = { kind: "arrival", move } as const;
-    return await restoreNamedGroup(this.#steps, name, all, purpose);
+    this.#uploads.add(upload);
+    try {
+      return await restoreNamedGroup(this.#steps, name, all, purpose);
+    } finally {
+      this.#uploads.delete(upload);
+      release();
+    }
+  }
+
+  /**
+   * Has every host end its current uploads for a plan once they stall, because
+   * their movers have probably died. This decides nothing: it only frees the name
+   * for another upload.
+   */
+  preempt(_: string, { id }: MovePlan): Promise<null> {
+    const { catalog, host } = this.#groups.options;
+    for (const { address } of catalog.status().members) {
+      host.request(address, PREEMPT, id, { timeoutMs: STALLED_MS }).catch(noop);
+    }
+    return Promise.resolve(null);
+  }
+
+  /** See `PREEMPT`. */
+  preemptUploads(planId: string): void {
+    for (const upload of this.#uploads) {
+      if (upload.planId === planId) void this.#endOnceStalled(upload);
+    }
+  }
+
+  async #endOnceStalled(upload: Upload): Promise<void> {
+    const { ended: signal, options: { host: { clock } } } = this.#groups;
+    while (this.#uploads.has(upload) && !signal.aborted) {
+      const leftMs = upload.waitingSince + STALLED_MS - clock.now();
+      if (leftMs <= 0) {
+        // After `overloaded`, a mover that is only slow waits instead of canceling.
+        const message =
+          "Cannot continue the restore: its upload has stalled, and another command continues the move";
+        return upload.ending.abort(
+          new RaftError("overloaded", message, { outcome: "notAppended" }),
+        );
+      }
+      await sleep(Math.min(leftMs, STALLED_MS), { clock, signal });
+    }
   }
 
   async inspect(name: string, plan: MovePlan): Promise<StepOutput<"inspect">> {
-    const wait = await this.#catchUp(name);
+    return await this.#inspect(name, plan, await this.#catchUp(name));
+  }
+
+  async #inspect(
+    name: string,
+    plan: MovePlan,
+    wait: CatalogWait,
+  ): Promise<StepOutput<"inspect">> {
     const { list } = this.#groups;
     const arrival = describeArrival(list, name, plan, this.#cluster);
     const entry = this.#findEntry(name);
@@ -192,22 +266,26 @@ export class Moves implements MoveSteps {
 
   /** Refuses a plan for good, unless its group has been accepted. */
   async decide(name: string, plan: MovePlan): Promise<StepOutput<"decide">> {
-    const wait = await this.#catchUp(name);
+    const wait = await this.#beginChange(name);
     if (isDestination(this.#cluster, plan)) {
       await this.#steps.transact(decision(plan, null), wait);
     }
-    return await this.inspect(name, plan);
+    return await this.#inspect(
+      name,
+      plan,
+      await this.#catchUp(name, "unknown"),
+    );
   }
 
   // The source.
 
   async begin(name: string, plan: MovePlan): Promise<MovePlan> {
-    const wait = { ...await this.#catchUp(name), outcome: "unknown" } as const;
+    const wait = await this.#beginChange(name);
     return await this.#steps.run(wait, decideBegin, name, plan);
   }
 
   async fence(name: string, plan: MovePlan): Promise<null> {
-    const wait = await this.#catchUp(name);
+    const wait = await this.#beginChange(name);
     const entry = findMoving(this.#groups.list, name, plan);
     if (entry === undefined) throw conflict(wait, "its move has ended");
     const member = await this.#untilStarted(entry, wait);
@@ -216,13 +294,13 @@ export class Moves implements MoveSteps {
   }
 
   async finish(name: string, plan: MovePlan): Promise<null> {
-    const wait = await this.#catchUp(name);
+    const wait = await this.#beginChange(name);
     return await this.#steps.run(wait, decideFinish, name, plan);
   }
 
   /** Marks the move as canceled. `revivals.ts` then makes its group serve again. */
   async cancel(name: string, plan: MovePlan): Promise<null> {
-    const wait = await this.#catchUp(name);
+    const wait = await this.#beginChange(name);
     return await this.#steps.run(wait, decideCancel, name, plan);
   }
 
@@ -241,9 +319,16 @@ export class Moves implements MoveSteps {
     return this.#groups.list.all.get(name);
   }
 
-  async #catchUp(name: string): Promise<CatalogWait> {
-    const limits = this.#steps.begin("move", name);
-    const wait = { ...limits, outcome: "notAppended" } as const;
+  /** A change that fails after this may still commit. */
+  async #beginChange(name: string): Promise<CatalogWait> {
+    return { ...await this.#catchUp(name), outcome: "unknown" };
+  }
+
+  async #catchUp(
+    name: string,
+    outcome: "notAppended" | "unknown" = "notAppended",
+  ): Promise<CatalogWait> {
+    const wait = { ...this.#steps.begin("move", name), outcome };
     await this.#steps.catchUp(wait);
     return wait;
   }
@@ -269,6 +354,20 @@ export class Moves implements MoveSteps {
     });
     return member;
   }
+}
+
+async function* trackWaits(
+  chunks: AsyncIterable<Uint8Array>,
+  upload: Upload,
+  clock: Clock,
+): AsyncGenerator<Uint8Array, void, undefined> {
+  upload.waitingSince = clock.now();
+  for await (const chunk of chunks) {
+    upload.waitingSince = Infinity;
+    yield chunk;
+    upload.waitingSince = clock.now();
+  }
+  upload.waitingSince = Infinity;
 }
 
 function conflict(wait: CatalogWait, reason: string): RaftError {

@@ -7,7 +7,7 @@
 import { internalsOf } from "../contracts/machine_internals.ts";
 import { FOLLOWED } from "./calls/call_steps.ts";
 import { mayNeedRemovedHost } from "./calls/host_removal.ts";
-import { RELEASE } from "./moves.ts";
+import { type Moves, PREEMPT, RELEASE } from "./moves.ts";
 import type { LocalGroups } from "./reconcile/local_groups.ts";
 import { OVERVIEW, toOverview } from "./reconcile/removed_host.ts";
 import { BUILDING } from "./reconcile/stages.ts";
@@ -16,7 +16,7 @@ import { CATCH_UP_MS, LIST, toPage } from "./reconcile/witness_list.ts";
 import { LOADED } from "./restore/draft_builder.ts";
 
 /** Responds until this host stops following the catalog. */
-export function addResponders(groups: LocalGroups): void {
+export function addResponders(groups: LocalGroups, moves: Moves): void {
   const { list, options: { catalog, host, newMachine } } = groups;
   const responders: Record<string, (request: unknown) => unknown> = {
     [RELEASE]: (name) => {
@@ -24,6 +24,7 @@ export function addResponders(groups: LocalGroups): void {
       const versions = internalsOf(machine).effects?.versions();
       return versions?.own ?? machine.commandVersion ?? 1;
     },
+    [PREEMPT]: (id) => moves.preemptUploads(String(id)),
     [FOLLOWED]: (name) => groups.followedFor(String(name)),
     [START_FAILED]: (group) => groups.hasFailedToStart(Number(group)),
     [BUILDING]: (group) => groups.building.has(Number(group)),

@@ -158,8 +158,9 @@ function assemble(
   const groups = new LocalGroups(options);
   const steps = new CallSteps(groups, timeoutMs);
   const catalog = new LocalCatalog(steps, ready);
-  addResponders(groups);
-  const started: HostCatalog = { catalog, groups, moves: new Moves(steps) };
+  const moves = new Moves(steps);
+  addResponders(groups, moves);
+  const started: HostCatalog = { catalog, groups, moves };
   host.directory.publish(started);
   void runRevivals(steps);
   groups.run(resolve).catch((error) => {

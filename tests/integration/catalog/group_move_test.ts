@@ -2,7 +2,7 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
-import { describe, it } from "node:test";
+import { describe, it, mock } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { defineMachine, RaftError, Table } from "@balsa/raft";
 import { adminApp, moveGroup, type MoveGroupOptions } from "@balsa/raft/admin";
@@ -191,6 +191,19 @@ function intercept(
     cluster.proxy = proxy;
     return handle(forward);
   };
+}
+
+/** Stalls the disks of some hosts. Returns a function that lets them continue. */
+function holdWrites({ disks }: Hosts, ids: readonly number[]): () => void {
+  const { promise, resolve } = Promise.withResolvers<void>();
+  for (const disk of ids.map((id) => present(disks.get(id)))) {
+    const write = disk.write.bind(disk);
+    mock.method(disk, "write", async (...args: Parameters<typeof write>) => {
+      await promise;
+      return await write(...args);
+    });
+  }
+  return resolve;
 }
 
 function takeDown(cluster: Cluster): void {
@@ -498,6 +511,98 @@ describe("An unfinished move", () => {
         await interrupt(east, west, step);
         await assertFenced(east);
         assertEquals(await move(east, west), "west");
+        await assertHome(west, east);
+      }));
+  }
+
+  it("is continued before the upload of a killed mover times out", async () => {
+    const kill = fc.record({
+      requests: fc.integer({ min: 1, max: 7 }),
+      pauseMs: fc.constantFrom(0, 30, 2_000),
+      cancels: fc.constantFrom(false, false, false, true),
+    });
+    const kills = fc.array(kill, { minLength: 1, maxLength: 3 });
+    const property = fc.asyncProperty(
+      kills,
+      (kills) =>
+        withClusters(async (east, west) => {
+          const uploads = new Set<string>();
+          let onRequest = () => {};
+          west.proxy = async ({ url }, forward) => {
+            const response = await forward();
+            if (url.endsWith("/restore")) {
+              uploads.add((await response.clone().json()).upload);
+            }
+            onRequest();
+            return response;
+          };
+          for (let { cancels, pauseMs, requests } of kills) {
+            const controller = new AbortController();
+            onRequest = () => --requests === 0 && controller.abort();
+            await move(east, west, { signal: controller.signal }).catch(
+              () => {},
+            );
+            await sleep(pauseMs);
+            if (cancels) {
+              await move(east, west, { cancel: true }).catch(() => {});
+            }
+          }
+          assertEquals(await move(east, west), "west");
+          await assertHome(west, east);
+          // One of the two hosts knows an upload until it times out.
+          for (const id of uploads) {
+            const init = { method: "PUT", headers: west.headers, body: "" };
+            const url = `${west.url}/uploads/${id}?offset=0`;
+            const isKnown = async () =>
+              !(await (await fetch(url, init)).text()).includes("noSuchUpload");
+            assert(await isKnown() || await isKnown());
+          }
+        }),
+    );
+    await fc.assert(property, { numRuns: 20, seed: 1 });
+  });
+
+  for (const step of ["begin", "decide", "finish", "cancel"]) {
+    it(`has an unknown outcome if the step "${step}" times out`, () =>
+      withClusters(async (east, west, hosts) => {
+        const cluster = step === "decide" ? west : east;
+        if (step === "cancel") await interrupt(east, west);
+        const controller = new AbortController();
+        let error: unknown;
+        intercept(cluster, new RegExp(`/${step}$`), async (forward) => {
+          // Reads still work, but nothing commits.
+          const resume = holdWrites(hosts, cluster === east ? [1, 2] : [3, 4]);
+          const response = await forward().finally(resume);
+          ({ error } = await response.clone().json());
+          controller.abort();
+          return response;
+        });
+        const { signal } = controller;
+        await move(east, west, { cancel: step === "cancel", signal })
+          .catch(() => {});
+        const { code, outcome } = Object(error);
+        assertEquals([code, outcome], ["timeout", "unknown"]);
+      }));
+  }
+
+  for (const [partMs, uploadCount] of [[300, 1], [3_000, 2]] as const) {
+    it(`is finished by two movers that send a part every ${partMs} ms`, () =>
+      withClusters(async (east, west) => {
+        const tenant = await east.open();
+        for (let key = 0; key < 7; key++) await tenant.commands.upload(key);
+        let uploads = 0;
+        west.proxy = async ({ method, url }, forward) => {
+          if (url.endsWith("/restore")) uploads++;
+          const response = await forward();
+          if (method === "PUT" && response.ok) await sleep(partMs);
+          return response;
+        };
+        const first = move(east, west);
+        await until(() => uploads > 0);
+        await sleep(200);
+        const homes = await Promise.all([first, move(east, west)]);
+        assertEquals(homes, ["west", "west"]);
+        assertEquals(uploads, uploadCount);
         await assertHome(west, east);
       }));
   }

@@ -19,6 +19,7 @@ import {
   toClause,
 } from "../../../contracts/errors.ts";
 import { formatCommand } from "../../../util/quote_words.ts";
+import { noop } from "../../../util/tasks.ts";
 import { judge, judgeSilence, type Orders, Undecided } from "./judge.ts";
 
 const POLL_MS = 250;
@@ -167,7 +168,10 @@ class Mover {
   }
 
   async #copy(plan: MovePlan): Promise<void> {
-    const { copy, progress, sleep, source } = this.#options;
+    const { copy, destination, id, progress, sleep, source } = this.#options;
+    // Preempt only once, so that two slow movers cannot take turns forever. If it
+    // fails, as on an earlier release, a dead mover's upload times out instead.
+    if (plan.id !== id) await destination("preempt", plan).catch(noop);
     while ((await this.#ask("inspect", plan)).verdict === "awaited") {
       progress("fencing the group");
       await this.#retry(source, "fence", plan);
@@ -175,7 +179,8 @@ class Mover {
       try {
         return await copy(plan);
       } catch (error) {
-        // A host runs only a few backups and restores at a time.
+        // A host runs only a few backups and restores at a time. Another mover
+        // may also have preempted this upload.
         if (!isRaftError(error, "overloaded")) throw error;
         await sleep(POLL_MS);
       }

@@ -248,7 +248,7 @@ export class Movers {
       to,
       (_, server) =>
         present(to.viewOf(server).moves).receive(name, move, {
-          backup: this.#jobs.stream(chunks, to, server),
+          backup: this.#stall(this.#jobs.stream(chunks, to, server), server),
           signal,
           timeoutMs: RESTORE_MS,
         }).catch((error) => {
@@ -257,6 +257,20 @@ export class Movers {
           throw new RaftError("unsupported", error.message);
         }),
     );
+  }
+
+  /** Some uploads pause for so long that another mover preempts them. */
+  async *#stall(
+    chunks: AsyncIterable<Uint8Array>,
+    { process }: Server,
+  ): AsyncGenerator<Uint8Array> {
+    let stalls = this.#random.chance(0.3);
+    for await (const chunk of chunks) {
+      yield chunk;
+      if (!stalls || this.#random.chance(0.5)) continue;
+      stalls = false;
+      await process.outside(this.#world.deployment.sleep(3_000));
+    }
   }
 
   #expect() {
