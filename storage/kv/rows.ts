@@ -37,7 +37,7 @@
  *
  * @module
  */
-import { crc32 } from "../../src/codec/checksum.ts";
+import { crc32Range } from "../../src/codec/checksum.ts";
 import { messageOf } from "../../src/contracts/errors.ts";
 import { corruption } from "./errors.ts";
 import { joinBytes, viewOf } from "../../src/util/bytes.ts";
@@ -108,9 +108,7 @@ export class RowCodec {
   }
 
   #checksum(key: Uint8Array, value: Uint8Array): number {
-    return crc32(
-      value.subarray(ROW_OVERHEAD_BYTES),
-      crc32(key, this.#seed),
-    );
+    const seed = crc32Range(key, 0, key.length, this.#seed);
+    return crc32Range(value, ROW_OVERHEAD_BYTES, value.length, seed);
   }
 }

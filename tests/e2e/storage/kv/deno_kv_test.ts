@@ -116,7 +116,7 @@ describe("KvStorage in Deno KV", () => {
     const writer = await storage.snapshotWriter(1, metaAt(1, 1));
     isFull = true;
     const error = await assertRejects(
-      () => writer.write(new Uint8Array(100_000)),
+      () => writer.write(new Uint8Array(600_000)),
       RaftError,
     );
     assertEquals(error.code, "snapshotFailed");

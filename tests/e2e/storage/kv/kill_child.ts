@@ -53,7 +53,7 @@ async function main(): Promise<void> {
     await Promise.all(writes);
     if (index % 40 > term) continue;
     const writer = await storage.snapshotWriter(1, metaAt(index, term));
-    await writer.write(new Uint8Array(100_000).fill(index));
+    await writer.write(new Uint8Array(600_000).fill(index));
     await writer.commit();
     await storage.compact(1, index - 20);
     tell(`compacted ${index - 20}`);

@@ -93,7 +93,7 @@ async function checkLeft(
     const reader = await storage.snapshotReader(1);
     let bytes = 0;
     for await (const chunk of reader?.chunks() ?? []) bytes += chunk.length;
-    assertEquals(bytes, 100_000);
+    assertEquals(bytes, 600_000);
   }
   await storage.close();
 }

@@ -26,6 +26,7 @@ import {
   SMALL_LIMITS,
   storageOn,
 } from "../../../support/storage/kv/kv_fixtures.ts";
+import { Random } from "../../../support/random.ts";
 import { sleep } from "../../../support/waiting.ts";
 
 async function opened(data: MemoryKv): Promise<KvStorage> {
@@ -133,7 +134,7 @@ describe("KvStorage on an engine without space for a snapshot", () => {
       const writer = await storage.snapshotWriter(1, metaAt(5, 1), { token });
       const written = storage.write([append(1, [command(1, 6)])]);
       const error = await assertRejects(
-        () => writer.write(new Uint8Array(100_000)),
+        () => writer.write(new Uint8Array(600_000)),
         RaftError,
       );
       assertEquals(error.code, "snapshotFailed");
@@ -166,7 +167,7 @@ describe("KvStorage on an engine without space for a snapshot", () => {
     for (const token of [undefined, "token", "token", undefined]) {
       const writer = await begin(token);
       const error = await assertRejects(
-        () => writer.write(new Uint8Array(300_000)),
+        () => writer.write(new Uint8Array(600_000)),
         RaftError,
       );
       assertEquals(error.code, "snapshotFailed");
@@ -564,7 +565,8 @@ describe("KvStorage with an unfinished snapshot (H65, H66)", () => {
 describe("KvStorage with many chunks of a snapshot per commit", () => {
   const limits = { valueBytes: 4096 };
   const CHUNK_BYTES = 4092;
-  const data = Uint8Array.from({ length: 200_000 }, (_, at) => at % 251);
+  const BYTES = 375 * CHUNK_BYTES + 1500;
+  const data = new Uint8Array(BYTES).map((_, at) => at % 251);
   const meta = metaAt(9, 3);
   const begin = (storage: KvStorage) =>
     storage.snapshotWriter(1, meta, { token: "a" });
@@ -614,9 +616,9 @@ describe("KvStorage with many chunks of a snapshot per commit", () => {
     const writer = await begin(storage);
     await feed(writer, data.length);
     await writer.commit();
-    assertEquals(counts.filter((count) => count > 0), [16, 16, 16, 1]);
-    assertEquals((await read(storage)).length, 4);
-    for (const from of [1, CHUNK_BYTES, 16 * CHUNK_BYTES, 199_999, 200_000]) {
+    assertEquals(counts.filter((count) => count > 0), [125, 125, 125, 1]);
+    assertEquals((await read(storage)).length, 12);
+    for (const from of [1, CHUNK_BYTES, 125 * CHUNK_BYTES, BYTES - 1, BYTES]) {
       const found = joinBytes(await read(storage, from));
       assert(isSameBytes(found, data.subarray(from)), `wrong from ${from}`);
     }
@@ -624,7 +626,7 @@ describe("KvStorage with many chunks of a snapshot per commit", () => {
   });
 
   it("resumes exactly where the writer was suspended", async () => {
-    for (const chunks of [0, 1, 15, 16, 17, 32]) {
+    for (const chunks of [0, 1, 124, 125, 126, 250]) {
       for (const end of [0, 1].map((more) => chunks * CHUNK_BYTES + more)) {
         const kv = new MemoryKv({ limits });
         const storage = await withGroup(kv);
@@ -638,11 +640,37 @@ describe("KvStorage with many chunks of a snapshot per commit", () => {
   });
 
   it("resumes after the last batch if the process crashes", async () => {
-    for (const [written, kept] of [[15, 0], [16, 16], [47, 32]] as const) {
+    for (const [written, kept] of [[124, 0], [125, 125], [374, 250]] as const) {
       const kv = new MemoryKv({ limits });
       await feed(await begin(await withGroup(kv)), written * CHUNK_BYTES + 1);
       kv.crash();
       assertEquals(await resume(kv), kept * CHUNK_BYTES);
+    }
+  });
+
+  it("resumes after a crash at any commit, whatever the engine's limits", async () => {
+    const random = new Random(1);
+    for (let round = 0; round < 3; round++) {
+      const batchOps = 40 + random.below(100);
+      const batchBytes = 200_000 + random.below(400_000);
+      const options = { limits: { ...limits, batchOps, batchBytes } };
+      const crashed: MemoryKv[] = [];
+      const kv: MemoryKv = new MemoryKv({
+        ...options,
+        onCommit: () => void crashed.push(kv.copy(options)),
+      });
+      const storage = await withGroup(kv);
+      crashed.length = 0;
+      const writer = await begin(storage);
+      await writer.write(data);
+      await writer.commit();
+      await storage.close();
+      assert(crashed.length > 4, "there are too few commits");
+      for (const copy of crashed) {
+        const chunks = copy.rows().filter(([key]) => key[9] === PART.snapshots);
+        const stored = Math.min(BYTES, chunks.length * CHUNK_BYTES);
+        assertEquals(await resume(copy), stored);
+      }
     }
   });
 
