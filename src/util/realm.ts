@@ -82,6 +82,7 @@ function localize(
         : new Uint8Array(value as ArrayBuffer).slice().buffer;
     case Map.prototype:
     case Set.prototype: {
+      if ((value as Set<unknown>).size > MAX_WALKED_ITEMS) return value;
       const items = [...value as Iterable<never>];
       const local = toLocalItems(items);
       if (isLocal && local === items) return value;
@@ -91,7 +92,9 @@ function localize(
       return toLocalItems(value as unknown[]);
   }
   if (!isPlainObject(value)) return value;
-  const entries = Object.entries(value);
+  const keys = Object.keys(value);
+  if (keys.length > MAX_WALKED_ITEMS) return value;
+  const entries = keys.map((key) => [key, value[key]]);
   const local = toLocalItems(entries);
   return local === entries
     ? value

@@ -140,15 +140,16 @@ describe("a collection with too many items", () => {
     const touch = () => assert(false, "An item was read");
     const guard = <T extends object>(items: T) =>
       Object.defineProperty(items, Symbol.iterator, { value: touch });
-    const array = new Proxy(times(MAX_VALUES + 1, () => 0), {
+    const array = new Proxy(times(4 * MAX_VALUES, () => 0), {
       ownKeys: () => touch() ?? [],
       get: (items, name) => name === "0" ? touch() : Reflect.get(items, name),
     });
-    const set = guard(new Set(times(MAX_VALUES + 1, (at) => at)));
-    const map = guard(new Map(times(MAX_VALUES + 1, (at) => [at, 0])));
+    const set = guard(new Set(times(4 * MAX_VALUES, (at) => at)));
+    const map = guard(new Map(times(4 * MAX_VALUES, (at) => [at, 0])));
     const probe = createProbe();
     const leader = new Leader(probe.newMachine);
     const codec = new CommandCodec({ command: accepting() });
+    const named = new CommandCodec(leader.machine);
     for (const value of [array, set, map]) {
       for (probe.value of [value, { at: [value] }]) {
         for (const name of ["result", "row", "event"]) {
@@ -157,6 +158,8 @@ describe("a collection with too many items", () => {
         assertTooLarge(() => leader.call("timer"), MAX_INPUT_VALUES);
         assertTooLarge(() => leader.ask("take", probe.value), MAX_INPUT_VALUES);
         assertTooLarge(() => codec.encode(probe.value), MAX_VALUES);
+        const call = { name: "take", input: probe.value };
+        assertTooLarge(() => named.encode(call), MAX_INPUT_VALUES);
       }
     }
     for (const encode of [encodeKey, encodeStoredKey]) {
