@@ -230,10 +230,11 @@ export class Proposals<R> {
 
   /** Retries or rejects overdue forwarded proposals, and enforces deadlines. */
   expire(now: number): void {
-    // The leader looks idle while a large request is on its way, but the links must
-    // stay open for the response.
+    // The leader looks idle while a large request is on its way, but links that
+    // close when idle must stay open for the response.
     if (this.#forwarded.size > 0 && this.#calls.count > 0) {
-      this.#context.core.wake();
+      const { core, engine } = this.#context;
+      if (engine.transport.idleMs !== undefined) core.wake();
     }
     const overdue = this.#forwarded.takeOverdue(now);
     for (const proposal of overdue) {
