@@ -89,6 +89,8 @@ export interface HostUse {
 export interface HostSeams extends MemberSeams {
   /** Lowers the limits that the groups share, so that short runs reach them. */
   adjustLimits?(limits: SharedLimits): void;
+  /** Called after a turn that has left work which no later turn is going to do. */
+  readonly onUnmarkedWork?: (group: GroupId, work: string) => void;
   /** See `HostLimits.minSessionMs`. */
   readonly minSessionMs?: number | undefined;
 }
@@ -156,6 +158,7 @@ export class LocalHost implements GroupHost {
     this.#options = options;
     this.#use = use;
     this.#engine = engine;
+    engine.turns.onUnmarkedWork = seams?.onUnmarkedWork;
     seams?.adjustLimits?.(engine.limits.shared);
     const groups = this.#groups = new HostGroups(engine);
     const memberOf = (group: GroupId) => groups.memberOf(group);

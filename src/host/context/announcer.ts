@@ -66,18 +66,25 @@ export class Announcer {
    * @returns True if the role or the leader was announced.
    */
   announceLeadership(): boolean {
+    if (this.isCurrent) return false;
     const { role, liveLeader: leader, term } = this.#core;
     const newTerm = term !== this.#term;
     const roleChanged = role !== this.#role || (newTerm && role !== "follower");
     const leaderChanged = leader !== this.#leader ||
       (newTerm && leader !== null);
-    if (!newTerm && !roleChanged && !leaderChanged) return false;
     this.#role = role;
     this.#leader = leader;
     this.#term = term;
     if (roleChanged) this.events.emit({ type: "role", role, term });
     if (leaderChanged) this.events.emit({ type: "leader", leader, term });
     return roleChanged || leaderChanged;
+  }
+
+  /** False if {@linkcode announceLeadership} has something to do. */
+  get isCurrent(): boolean {
+    const { role, liveLeader, term } = this.#core;
+    return role === this.#role && liveLeader === this.#leader &&
+      term === this.#term;
   }
 
   /** Announces that this leader has applied the first entry of its own term. */

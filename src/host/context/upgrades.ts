@@ -145,10 +145,18 @@ export class Upgrades {
     if (!core.quiesced) leadership.ticks++;
   }
 
-  /** Starts or cancels a handover. Called in every turn. */
-  updateHandover(): void {
+  /** False if {@linkcode updateHandover} may have something to do. */
+  get isIdle(): boolean {
     const { core, runner: { versions } } = this.#options;
-    if (versions === null) return;
+    if (versions === null) return true;
+    if (core.role !== "leader") return this.#spentTicks === 0;
+    return this.#current.target === null && !this.isHolding;
+  }
+
+  /** Starts or cancels a handover. */
+  updateHandover(): void {
+    if (this.isIdle) return;
+    const { core } = this.#options;
     if (core.role === "leader") return this.#lead();
     const hasSucceeded = this.#spentTicks > 0 && core.leader !== null &&
       this.rankOf(core.leader) < this.rankOf(core.id);
@@ -159,7 +167,6 @@ export class Upgrades {
     const { core, electionTicks } = this.#options;
     const leadership = this.#current;
     const { isHolding } = this;
-    if (!isHolding && leadership.target === null) return;
     const { progress, transferTarget } = core.status();
     if (transferTarget !== leadership.target) leadership.target = null;
     if (!isHolding) {

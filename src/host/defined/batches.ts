@@ -221,6 +221,11 @@ export class Batches<R> {
       room.reserve(length, wait.deadline);
   }
 
+  /** True if {@linkcode flush} has something to do. */
+  get canFlush(): boolean {
+    return this.#hasAbandoned || this.#canSend && !this.#isCatchingUp;
+  }
+
   /** Must precede each `Proposals.flush`, or an expired call might be sent. */
   flush(): void {
     if (this.#hasAbandoned) this.#withdrawAbandoned();

@@ -17,6 +17,8 @@ export class ReleaseChecks {
   readonly #onChange: () => void;
   readonly #isCaughtUp: () => boolean;
   #hasBegun = false;
+  /** False once a turn has found no work, until the machine runs again. */
+  #mayHaveWork = true;
 
   constructor(
     context: MemberContext,
@@ -39,6 +41,16 @@ export class ReleaseChecks {
       this.#context.runner.versions?.problem !== undefined;
   }
 
+  /** False if {@linkcode startTurn} may have something to do. */
+  get isIdle(): boolean {
+    return !this.#mayHaveWork;
+  }
+
+  /** For the simulator. */
+  get hasUnmarkedWork(): boolean {
+    return !this.#mayHaveWork && this.#hasWork && this.#mayRun();
+  }
+
   /** Unlike {@linkcode isChecking}, includes a scan that only lists problems. */
   get #hasWork(): boolean {
     return this.isChecking ||
@@ -50,8 +62,10 @@ export class ReleaseChecks {
    * slices on Cloudflare, where the clock stands still while code runs.
    */
   startTurn(): void {
+    if (!this.#mayHaveWork) return;
     this.#reportLoaded();
-    this.isDue = this.#hasWork && this.#mayRun();
+    this.#mayHaveWork = this.#hasWork;
+    this.isDue = this.#mayHaveWork && this.#mayRun();
   }
 
   /**
@@ -59,6 +73,7 @@ export class ReleaseChecks {
    * quota.
    */
   tick(): void {
+    this.#mayHaveWork ||= this.#hasWork;
     if (this.#context.runner.pending !== undefined) return;
     // A running check gets its slices from the turn's budget. Here, one slice for
     // each of 300 groups would block the thread for a second (H110).
@@ -75,11 +90,13 @@ export class ReleaseChecks {
     this.isDue = false;
     this.#reportLoaded();
     const { core, quota, runner, settings } = this.#context;
+    this.#mayHaveWork = true;
     if (!this.#mayRun()) return quota?.update();
     const before = classifyRelease(runner.versions);
     runner.checkRelease(settings.core.maxEntryBytes);
     quota?.update();
-    if (this.#hasWork) this.#context.wake();
+    this.#mayHaveWork = this.#hasWork;
+    if (this.#mayHaveWork) this.#context.wake();
     if (classifyRelease(runner.versions) === before) return;
     // The other members learn the result from this member's messages.
     if (core.quiesced) core.wake();
@@ -89,6 +106,7 @@ export class ReleaseChecks {
   /** A snapshot restarts the check, and may be far behind the leader's log. */
   restored(): void {
     this.#hasBegun = false;
+    this.#mayHaveWork = true;
   }
 
   #reportLoaded(): void {

@@ -26,8 +26,11 @@ export interface Participant {
   applying: boolean;
   /** Turns skip a stopped member, which may still be queued. */
   readonly isStopped: boolean;
-  /** True if the member needs no ticks until a message or a call wakes it. */
-  readonly isQuiesced: boolean;
+  /**
+   * The ticks that the member needs until a message or a call wakes it. The
+   * `last` one is not urgent.
+   */
+  readonly ticksNeeded: "all" | "last" | "none";
   /**
    * Members that did not respond to this quiesced leader. While there are any,
    * the engine periodically calls {@linkcode checkAbsentMembers}.
@@ -48,12 +51,25 @@ export interface Participant {
   /** Receives a snapshot outside of turns. Resolves when it is installed. */
   receiveSnapshot(sender: Sender, transfer: SnapshotTransfer): Promise<void>;
   tick(now: number): void;
+  /** Tells the core about durable writes, and sends the messages that waited. */
+  acknowledge(): void;
+  /**
+   * Called after {@linkcode tick} or {@linkcode acknowledge}. Returns false if
+   * they have left work for {@linkcode collect}.
+   */
+  tryEndTurn(now: number): boolean;
   /** Wakes the group to find out which absent members respond again. */
   checkAbsentMembers(): void;
   /** Processes the output of the core. */
   collect(now: number): void;
   /** Applies one slice of committed entries, then answers reads. */
   applySlice(now: number): void;
+  /**
+   * For the simulator: names any work that no turn is going to do.
+   *
+   * @param wasSkipped True right after {@linkcode tryEndTurn} has succeeded.
+   */
+  findUnmarkedWork(wasSkipped: boolean): string | undefined;
   /** Called if a message from this member was not sent. */
   undelivered(message: Message): void;
   /** Called when the connection to the host at `address` changed. */

@@ -9,6 +9,7 @@ import type { Clock } from "../../util/clock.ts";
 import { Ticker } from "../../util/timers.ts";
 import type { HostLimits } from "../limits/host_limits.ts";
 import type { TurnBudget } from "../limits/turn_budget.ts";
+import { LastTicks } from "./last_ticks.ts";
 import { LatePeers } from "./late_peers.ts";
 import type { Participant } from "./participant.ts";
 
@@ -25,7 +26,7 @@ const MAX_TICK_SLICES = 16;
  * work between the slices would delay heartbeats beyond the election timeout.
  */
 const MAX_TICK_SPAN = 3;
-/** A host with more awake members than this is crowded. */
+/** A host with more active members than this is crowded. */
 const MAX_UNCROWDED = 8;
 
 /** What the ticks borrow from their host. */
@@ -48,6 +49,7 @@ export class Ticks {
    * cheap even with thousands of groups.
    */
   readonly #awake = new Set<Participant>();
+  readonly #last: LastTicks;
   #isDue = false;
   /** Members that the current tick has not reached yet. */
   #unticked: Participant[] = [];
@@ -59,6 +61,7 @@ export class Ticks {
   constructor(host: TickHost, onDue: (lateMs: number) => void) {
     const { clock, tickMs } = host;
     this.#host = host;
+    this.#last = new LastTicks(clock, (member) => this.add(member));
     this.#ticker = new Ticker({
       clock,
       tickMs,
@@ -79,9 +82,11 @@ export class Ticks {
   /**
    * True if groups should quiesce early to save heartbeats. With `idleMs` they
    * do not, because a quiesced follower then needs a round trip before a write.
+   * Members whose last tick is postponed count, since they would be awake on an
+   * uncrowded host.
    */
   get isCrowded(): boolean {
-    return this.#awake.size > MAX_UNCROWDED &&
+    return this.#awake.size + this.#last.count > MAX_UNCROWDED &&
       this.#host.transport.idleMs === undefined;
   }
 
@@ -95,7 +100,21 @@ export class Ticks {
     this.#awake.add(member);
   }
 
+  /** Arranges the ticks that a member needs after it has worked. */
+  plan(member: Participant, now: number): void {
+    const { ticksNeeded } = member;
+    if (ticksNeeded === "none") return this.delete(member);
+    const mayWait = ticksNeeded === "last" && this.isCrowded;
+    if (mayWait && this.#last.postpone(member, now)) this.#pause(member);
+    else this.add(member);
+  }
+
   delete(member: Participant): void {
+    this.#last.delete(member);
+    this.#pause(member);
+  }
+
+  #pause(member: Participant): void {
     this.#awake.delete(member);
     // Without an awake member, no tick would wake the next batch.
     if (this.#awake.size === 0) this.latePeers.tick(true);
@@ -120,7 +139,11 @@ export class Ticks {
       ? Infinity
       : Math.ceil(this.#awake.size / MAX_TICK_SLICES);
     const slice = this.#unticked.splice(0, Math.max(MIN_TICK_SLICE, count));
-    for (const member of slice) if (this.#awake.has(member)) tick(member, now);
+    for (const member of slice) {
+      if (!this.#awake.has(member)) continue;
+      this.#last.delete(member);
+      tick(member, now);
+    }
     if (this.#unticked.length > 0) return true;
     budget.ticked(this.#tickBeganAt, this.isCrowded);
     return this.#isDue;

@@ -52,11 +52,15 @@ export class TurnLoop {
   readonly #members = new Map<GroupId, Participant>();
   /** All running members. */
   readonly members: ReadonlyMap<GroupId, Participant> = this.#members;
+  /** Set by the simulator, which checks that no member has missed a mark. */
+  onUnmarkedWork: ((group: GroupId, work: string) => void) | undefined;
   readonly #host: TurnHost;
   readonly #onWork: ((group: GroupId) => void) | undefined;
   readonly #probes: AbsenceProbes;
   /** Messages that arrived since the last turn. */
   #inbox: InboundFrame[] = [];
+  /** Members with writes that have become durable since the last turn. */
+  #written: Participant[] = [];
   /** Members to process in the next turn. Their `marked` is true. */
   #marked: Participant[] = [];
   /**
@@ -65,6 +69,8 @@ export class TurnLoop {
   #applying: Participant[] = [];
   /** Reads and writes that were settled since a turn last began to apply. */
   #settledCount = 0;
+  /** Members that have worked in this turn, and needed no `collect`. */
+  #skippedCount = 0;
   #count = 0;
   /** True if other work has used up the budget while entries were waiting. */
   #isApplyOverdue = false;
@@ -101,6 +107,12 @@ export class TurnLoop {
   /** Requests a turn that calls the member's `collect`. */
   wake(member: Participant): void {
     this.#mark(member);
+    this.request();
+  }
+
+  /** Requests a turn that calls the member's `acknowledge`. */
+  wakeAfterWrite(member: Participant): void {
+    this.#written.push(member);
     this.request();
   }
 
@@ -141,12 +153,14 @@ export class TurnLoop {
     this.#isClosed = true;
     this.#probes.close();
     this.#inbox = [];
+    this.#written = [];
   }
 
   #turn(): void {
     this.#isScheduled = false;
     if (this.#isClosed) return;
     this.#count++;
+    this.#skippedCount = 0;
     const { budget, clock, limits, outbox, pipeline, ticks } = this.#host;
     const now = clock.now();
     budget.startTurn(now, ticks.isTicking);
@@ -155,7 +169,9 @@ export class TurnLoop {
     // for silence (H116).
     this.#deliver(now);
     if (ticks.run(now, this.#tick)) this.request();
-    const maxSettled = Math.max(MAX_SETTLED_PER_TURN, this.#marked.length);
+    this.#acknowledge(now);
+    const activeCount = this.#marked.length + this.#skippedCount;
+    const maxSettled = Math.max(MAX_SETTLED_PER_TURN, activeCount);
     // Each group has its own budget lane for new commands, but all groups share
     // one lane for applying. If that lane has missed a turn, it goes first.
     // Otherwise, new commands would use up the budget and few would finish.
@@ -172,6 +188,14 @@ export class TurnLoop {
       this.#isApplyOverdue = !appliesFirst && !wasAdmitted;
     }
     budget.endTurn();
+    if (this.onUnmarkedWork === undefined) return;
+    for (const member of this.#members.values()) this.#check(member, "turn");
+  }
+
+  #check(member: Participant, after: "skip" | "turn"): void {
+    if (this.onUnmarkedWork === undefined || member.marked) return;
+    const work = member.findUnmarkedWork(after === "skip");
+    if (work !== undefined) this.onUnmarkedWork(member.group, work);
   }
 
   #deliver(now: number): void {
@@ -203,15 +227,42 @@ export class TurnLoop {
   }
 
   readonly #tick = (member: Participant, now: number): void => {
-    guard(member, () => member.tick(now));
-    this.#mark(member);
+    try {
+      member.tick(now);
+      this.#markIfNeeded(member, now);
+    } catch (error) {
+      member.fail(error);
+    }
   };
+
+  #acknowledge(now: number): void {
+    if (this.#written.length === 0) return;
+    const members = this.#written;
+    this.#written = [];
+    for (const member of members) {
+      if (member.isStopped) continue;
+      try {
+        member.acknowledge();
+        this.#markIfNeeded(member, now);
+      } catch (error) {
+        member.fail(error);
+      }
+    }
+  }
+
+  #markIfNeeded(member: Participant, now: number): void {
+    if (member.marked || member.isStopped) return;
+    if (!member.tryEndTurn(now)) return this.#mark(member);
+    this.#check(member, "skip");
+    this.#skippedCount++;
+    this.#onWork?.(member.group);
+  }
 
   /** Wakes a member. The current or the next turn then calls its `collect`. */
   #mark(member: Participant): void {
     if (this.#members.get(member.group) !== member) return;
-    this.#host.ticks.add(member);
     if (member.marked) return;
+    this.#host.ticks.add(member);
     member.marked = true;
     this.#marked.push(member);
   }
@@ -225,10 +276,7 @@ export class TurnLoop {
       if (member.isStopped) continue;
       try {
         member.collect(now);
-        if (member.isStopped) continue;
-        this.#queueApply(member);
-        this.#probes.track(member);
-        if (member.isQuiesced) this.#host.ticks.delete(member);
+        this.#planNext(member, now);
       } catch (error) {
         member.fail(error);
       }
@@ -251,8 +299,12 @@ export class TurnLoop {
       member.applying = false;
       this.#onWork?.(member.group);
       if (member.isStopped) continue;
-      guard(member, () => member.applySlice(now));
-      this.#queueApply(member);
+      try {
+        member.applySlice(now);
+        this.#planNext(member, now);
+      } catch (error) {
+        member.fail(error);
+      }
       if (this.#settledCount >= maxSettled) break;
     }
     this.#applying = this.#applying.slice(next);
@@ -260,10 +312,15 @@ export class TurnLoop {
     return next > 0;
   }
 
-  #queueApply(member: Participant): void {
-    if (member.applying || !member.hasApplies || member.isStopped) return;
-    member.applying = true;
-    this.#applying.push(member);
+  /** Schedules the slices, probes and ticks of a member that has just worked. */
+  #planNext(member: Participant, now: number): void {
+    if (member.isStopped) return;
+    if (!member.applying && member.hasApplies) {
+      member.applying = true;
+      this.#applying.push(member);
+    }
+    this.#probes.track(member);
+    this.#host.ticks.plan(member, now);
   }
 }
 

@@ -15,6 +15,7 @@ import { copyBytes } from "../../util/bytes.ts";
 import { noop } from "../../util/tasks.ts";
 import type { MemberContext } from "../context/context.ts";
 import type { FeedItem } from "../options.ts";
+import type { Share } from "../limits/shared_limits.ts";
 import { EntryRing } from "./entry_ring.ts";
 import { type FeedPosition, toFeedItems } from "./watch.ts";
 
@@ -82,6 +83,7 @@ export class Feed implements FeedObserver {
   readonly budget: ReaderBudget;
   readonly #context: MemberContext;
   readonly #checks: StateHealth;
+  readonly #share: Share;
   #history: EntryRing;
   readonly #readers = new Set<Reader>();
   /** Readers that want to continue, but have to wait for their turn. */
@@ -119,7 +121,7 @@ export class Feed implements FeedObserver {
     const index = core.lastIndex;
     this.#lastStored = { index, term: core.termAt(index) ?? 0 };
     this.#droppedIndex = runner.eventIndex;
-    context.share("feeds", {
+    this.#share = context.share("feeds", {
       // The buffer may be twice as large as the history.
       ownLimit: 2 * settings.maxFeedBytes,
       measure: () => this.#history.capacity,
@@ -408,6 +410,7 @@ export class Feed implements FeedObserver {
     Promise.resolve().then(() => {
       this.#isTrimDue = false;
       this.#trim(this.#readIndex);
+      this.#share.update();
     });
   }
 

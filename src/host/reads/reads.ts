@@ -149,6 +149,10 @@ export class Reads<Q, A> {
     return this.#calls.count;
   }
 
+  get hasQueue(): boolean {
+    return this.#queue.length > 0;
+  }
+
   /** True if {@linkcode flush} has something to request from the core. */
   get canFlush(): boolean {
     return this.#queue.length > 0 && !this.#blocked &&

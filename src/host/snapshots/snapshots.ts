@@ -13,6 +13,7 @@ import { unlessAborted } from "../../util/aborts.ts";
 import type { Clock } from "../../util/clock.ts";
 import { PendingCall, PendingCalls, type Wait } from "../calls/pending_call.ts";
 import type { MemberContext } from "../context/context.ts";
+import { CHANGE } from "../context/shares.ts";
 import { measured, paced, type PaceOptions } from "./chunk_streams.ts";
 import { type LogSize, measureLog } from "../context/log_size.ts";
 import { type AdmitSnapshot, SnapshotReceiver } from "./receiver.ts";
@@ -308,6 +309,7 @@ export class Snapshots {
     this.#compacted = through;
     core.compact(this.#newest, through);
     this.#context.logSize.compacted(through);
+    this.#context.shares.mark(CHANGE.log);
     tasks.start(
       storage.compact(group, through),
       (error) => {

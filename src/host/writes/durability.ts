@@ -64,6 +64,7 @@ export class Durability implements WriteOwner {
         entries: ready.entries,
       }, { sync: true });
       this.#unwritten = undefined;
+      this.#hasWaited = false;
     }
     const messages = ready.messagesAfterPersist;
     const { number } = ready;
@@ -118,10 +119,15 @@ export class Durability implements WriteOwner {
   written(number: number): void {
     if (number <= this.#durableNumber) return;
     this.#durableNumber = number;
-    this.#context.wake();
+    this.#context.wakeAfterWrite();
   }
 
-  /** Sends the messages of durable Readys. Called in every turn. */
+  /** For the simulator. */
+  get hasUnacknowledged(): boolean {
+    return (this.#outstanding[0]?.number ?? Infinity) <= this.#durableNumber;
+  }
+
+  /** Sends the messages of durable Readys. Called within a turn. */
   acknowledgeDurable(): void {
     let released = 0;
     for (const ready of this.#outstanding) {

@@ -39,6 +39,10 @@ export class ForwardedProposals {
     });
   }
 
+  get isEmpty(): boolean {
+    return this.#held.length === 0;
+  }
+
   /** True if {@linkcode flush} has something to do. */
   get canFlush(): boolean {
     return this.#held.length > 0 && !this.#context.executor.isWaiting;
@@ -56,6 +60,7 @@ export class ForwardedProposals {
       !this.#room.mayAppend(bytes);
     if (isFull) return this.#refuse(message);
     this.#held.push(message);
+    this.#context.mayHaveCalls = true;
     this.#count += message.commands.length;
     this.#bytes += bytes;
   }

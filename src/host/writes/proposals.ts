@@ -99,6 +99,12 @@ export class Proposals<R> {
     return this.#calls.count - this.#batchCount;
   }
 
+  /** True if no call, batch or forwarded request is pending or queued. */
+  get isEmpty(): boolean {
+    return this.#calls.count === 0 && this.#forwarded.size === 0 &&
+      this.#queue.length === 0;
+  }
+
   /** Number of forwarded requests whose outcome is not known yet. */
   get forwardedCount(): number {
     return this.#forwarded.size;
@@ -273,6 +279,7 @@ export class Proposals<R> {
     proposal.number = ++this.#totalCount;
     this.#queue.push(proposal);
     this.#calls.add(proposal);
+    this.#context.mayHaveCalls = true;
   }
 
   /** True if further commands have to wait for the next storage write. */

@@ -39,6 +39,7 @@ export class WriteMeter {
 
   /** Must run before a turn submits proposals, while retries are still queued. */
   recordProgress(): void {
+    if (this.#samples.size === 0) return;
     const { core } = this.#context;
     for (const sample of this.#samples) {
       const { progress, stage, write } = sample;

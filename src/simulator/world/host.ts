@@ -15,6 +15,7 @@ import type { RaftHost } from "../../host/raft_host.ts";
 import { parseHostOptions } from "../../host/settings.ts";
 import { MachineRunner } from "../../rsm/machine_runner.ts";
 import type { SimRandom } from "../base/prng.ts";
+import { Violation } from "../base/violation.ts";
 import { expectSettled } from "../checks/call_deadlines.ts";
 import type { TrackedQuery } from "../checks/copied_queries.ts";
 import type { GroupHandle } from "../checks/member_checks.ts";
@@ -32,6 +33,16 @@ export type SimMemberOptions = GroupOptions<
   TrackedQuery,
   unknown
 >;
+
+/** See `HostSeams.onUnmarkedWork`. */
+export function unmarkedWork(
+  host: number,
+  group: GroupId,
+  work: string,
+): Violation {
+  const member = `the member of group ${group} on host ${host}`;
+  return new Violation("progress", `${member} has ${work}, but no mark`);
+}
 
 /** The limits of a host that the option `sharedBytes` replaces. */
 export const SHARED_LIMITS = [
@@ -433,6 +444,10 @@ export class SimHost {
       adjustLimits: (limits) => {
         if (sharedBytes === 0) return;
         for (const name of SHARED_LIMITS) limits[name].fix(sharedBytes);
+      },
+      onUnmarkedWork: (group, work) => {
+        if (process.isOver) return;
+        this.#world.time.fail(unmarkedWork(this.id, group, work));
       },
       newNode: (group, nodeOptions, wake) => {
         const member = this.members.get(group);

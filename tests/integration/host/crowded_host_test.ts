@@ -3,6 +3,7 @@ import { assert, assertEquals } from "@std/assert";
 import { isRaftError } from "../../../src/contracts/errors.ts";
 import type { Message } from "../../../src/core/message.ts";
 import { isHealthy } from "../../../src/host/access.ts";
+import { LAST_TICK_MS } from "../../../src/host/engine/last_ticks.ts";
 import { Journal } from "../../support/host/machines.ts";
 import { type FakeFrame, LOST } from "../../support/host/fake_network.ts";
 import { delay } from "../../support/host/overload.ts";
@@ -92,11 +93,11 @@ describe("a group on a crowded host", () => {
       assertEquals(countSent(world, 1, "requestPreVote"), 0);
     }));
 
-  it("stores its commit index before it quiesces", () =>
+  it("stores its commit index soon after it quiesces", () =>
     withCrowd(1, async (world, [members = []]) => {
       const leader = await world.leader(members);
       const { index } = await world.value(leader.propose("a"));
-      await world.advance(3 * TICK_MS);
+      await world.advance(LAST_TICK_MS + 3 * TICK_MS);
       // Only the fsync of a later write makes it durable.
       await world.group({ group: 99 });
       for (const { id } of members) await world.crash(id);

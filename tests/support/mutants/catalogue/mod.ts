@@ -25,6 +25,7 @@ import { KV_STORAGE_BUGS } from "./kv_storage.ts";
 import { LOST_FILE_BUGS } from "./lost_files.ts";
 import { LINKS } from "./links.ts";
 import { LOGS } from "./logs.ts";
+import { MISSED_MARKS } from "./marks.ts";
 import { MEMBERSHIP_MUTANTS } from "./membership.ts";
 import { MOVE_BUGS } from "./moves.ts";
 import { ORDER_BUGS } from "./order.ts";
@@ -66,6 +67,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...BATCH_BUGS,
   ...ORDER_BUGS,
   ...HOSTS,
+  ...MISSED_MARKS,
   ...CATALOG_BUGS,
   ...PAIR_BUGS,
   ...MOVE_BUGS,

@@ -14,7 +14,10 @@ import {
 import type { StopReason } from "../../../../src/contracts/status.ts";
 import type { Storage } from "../../../../src/contracts/storage.ts";
 import { RawNode } from "../../../../src/core/raw_node.ts";
-import { SHARED_LIMITS } from "../../../../src/simulator/world/host.ts";
+import {
+  SHARED_LIMITS,
+  unmarkedWork,
+} from "../../../../src/simulator/world/host.ts";
 import { LocalHost } from "../../../../src/host/local_host.ts";
 import { parseHostOptions } from "../../../../src/host/settings.ts";
 import { MachineRunner } from "../../../../src/rsm/machine_runner.ts";
@@ -345,6 +348,10 @@ export class Server {
         adjustLimits: (limits) => {
           if (sharedBytes === undefined) return;
           for (const name of SHARED_LIMITS) limits[name].fix(sharedBytes);
+        },
+        onUnmarkedWork: (group, work) => {
+          if (process.isOver) return;
+          this.#deployment.time.fail(unmarkedWork(this.number, group, work));
         },
         newNode: (_, options) => new RawNode(options),
         newRunner: (machine) => new MachineRunner(machine),

@@ -4,6 +4,7 @@ import {
   HostEngine,
   type HostObserver,
 } from "../../../../src/host/engine/host_engine.ts";
+import { LAST_TICK_MS } from "../../../../src/host/engine/last_ticks.ts";
 import type { Participant } from "../../../../src/host/engine/participant.ts";
 import { StateMemory } from "../../../../src/host/limits/state_memory.ts";
 import { Log } from "../../../../src/util/log.ts";
@@ -50,15 +51,18 @@ function participant(group: number, parts: Partial<Participant>): Participant {
     marked: false,
     applying: false,
     isStopped: false,
-    isQuiesced: false,
+    ticksNeeded: "all",
     absent: [],
     hasApplies: false,
     receive: () => null,
     receiveSnapshot: () => Promise.resolve(),
     tick: () => {},
     checkAbsentMembers: () => {},
+    acknowledge: () => {},
+    tryEndTurn: () => false,
     collect: () => {},
     applySlice: () => {},
+    findUnmarkedWork: () => undefined,
     undelivered: () => {},
     peerState: () => {},
     peerLate: () => false,
@@ -120,6 +124,45 @@ describe("HostEngine", () => {
 });
 
 describe("HostEngine with many groups", () => {
+  it("gives a member that quiesces after each write one tick for many", () => {
+    for (const awakeCount of [1, 20]) {
+      const clock = new ManualClock();
+      const engine = newEngine(clock);
+      const runUntil = (at: number) => {
+        do clock.runScheduled(); while (clock.fireNext(at));
+      };
+      const awake = Array.from(
+        { length: awakeCount },
+        (_, at) => participant(at + 2, {}),
+      );
+      let [needsTick, tickCount] = [true, 0];
+      const member = participant(1, {
+        get ticksNeeded() {
+          return needsTick ? "last" : "none";
+        },
+        tick: () => {
+          needsTick = false;
+          tickCount++;
+        },
+      });
+      for (const one of [...awake, member]) engine.add(one);
+      // The writes are more frequent than ticks, and must not starve them.
+      while (clock.now() < 2.5 * LAST_TICK_MS) {
+        needsTick = true;
+        engine.turns.wake(member);
+        clock.runScheduled();
+        const until = clock.now() + 7;
+        runUntil(until);
+        clock.skip(until - clock.now());
+      }
+      if (awakeCount === 20) assertEquals(tickCount, 2);
+      else assert(tickCount >= 2 * LAST_TICK_MS / TICK_MS, `${tickCount}`);
+      runUntil(4 * LAST_TICK_MS);
+      assert(!needsTick);
+      engine.close();
+    }
+  });
+
   it("applies entries of many groups in each turn, even if other work makes the turn slow (H110)", () => {
     const clock = new ManualClock();
     const engine = newEngine(clock);
