@@ -81,9 +81,11 @@ export class DuePlanner {
       const timers = this.#timers.plan(store, wallNow);
       commands.push(...timers.requests);
       wakeAt = Math.min(wakeAt, timers.wakeAt);
-      const tasks = this.#tasks.plan(store, now, term);
-      commands.push(...tasks.requests);
-      wakeAt = Math.min(wakeAt, wallNow + tasks.waitMs);
+      if (release.tasks.size > 0) {
+        const tasks = this.#tasks.plan(store, now, term);
+        commands.push(...tasks.requests);
+        wakeAt = Math.min(wakeAt, wallNow + tasks.waitMs);
+      }
       const expireAt = planExpiry(store, release, wallNow);
       if (expireAt <= wallNow) commands.push({ name: EXPIRE });
       else wakeAt = Math.min(wakeAt, expireAt);

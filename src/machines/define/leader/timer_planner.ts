@@ -18,6 +18,7 @@ import {
   isStartedIn,
   readAttempts,
   scheduledTimers,
+  TIMERS,
 } from "../timers/timer_table.ts";
 
 /** Maximum number of timers proposed at once. */
@@ -43,6 +44,8 @@ export class TimerPlanner {
   plan(store: Store, now: number): { requests: NamedCall[]; wakeAt: number } {
     const requests: NamedCall[] = [];
     if (isRewindDue(store, now)) requests.push({ name: REWIND });
+    // Every member plans after every write, and most groups have no timers.
+    if (store.tree(TIMERS) === undefined) return { requests, wakeAt: Infinity };
     for (const { dueAt, id } of scheduledTimers(store)) {
       if (dueAt > now) return { requests, wakeAt: dueAt };
       const { count, term } = readAttempts(store, id);
