@@ -1,6 +1,6 @@
 /**
  * Writes CBOR that decodes to exactly the value that was written, for the
- * application's values and for stored data. `cbor.ts` reads CBOR.
+ * application's values, stored data and frames. `cbor.ts` reads CBOR.
  *
  * @module
  */
@@ -153,6 +153,17 @@ export class CborWriter {
   /** Writes an integer in `[0, 2^53)`. */
   uint(value: number): void {
     this.#head(UINT, value);
+  }
+
+  /** Writes a number as a float of 64 bits. */
+  float(value: number): void {
+    this.#ensure(MAX_HEAD_BYTES);
+    // NaN has many bit patterns, but equal values must give equal bytes.
+    float.setFloat64(0, Number.isNaN(value) ? NaN : value);
+    this.#buffer[this.#length++] = FLOAT64;
+    for (let at = 0; at < 8; at++) {
+      this.#buffer[this.#length++] = float.getUint8(at);
+    }
   }
 
   /** Starts an array. The caller must write `count` items next. */
@@ -316,13 +327,7 @@ export class CborWriter {
       // floats.
       if (value >= -TWO_POW_32) return this.#head(NEGATIVE, -1 - value);
     }
-    this.#ensure(MAX_HEAD_BYTES);
-    // NaN has many bit patterns, but equal values must give equal bytes.
-    float.setFloat64(0, Number.isNaN(value) ? NaN : value);
-    this.#buffer[this.#length++] = FLOAT64;
-    for (let at = 0; at < 8; at++) {
-      this.#buffer[this.#length++] = float.getUint8(at);
-    }
+    this.float(value);
   }
 
   #bigint(value: bigint): void {

@@ -40,7 +40,9 @@ export function struct<S extends Shape>(
         return named;
       },
       encode(named) {
-        const items = names.map((name) => named[name]);
+        const items = new Array<unknown>(names.length);
+        let at = 0;
+        for (const name of names) items[at++] = named[name];
         for (let n = omitted; n > 0 && items.at(-1) === undefined; n--) {
           items.pop();
         }

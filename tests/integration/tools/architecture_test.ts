@@ -716,14 +716,13 @@ describe("A program", () => {
 describe("Imports of third-party packages", () => {
   before(load);
 
-  it("include cbor-x only in three files of src/codec", () => {
+  it("include cbor-x only in two files of src/codec", () => {
     const importers = graph.imports
       .filter(({ from, to }) => to.startsWith("npm:cbor-x") && isPublic(from))
       .map(({ from }) => from);
     assertEquals([...new Set(importers)].sort(), [
       "src/codec/cbor.ts",
       "src/codec/client_cbor.ts",
-      "src/codec/wire.ts",
     ]);
   });
 

@@ -5,7 +5,7 @@
  */
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import { encode } from "cbor-x/encode";
+import { Encoder } from "cbor-x/encode";
 import * as z from "zod/mini";
 import { createEncoder } from "../../../src/codec/struct.ts";
 import { ENVELOPE, type MESSAGES } from "../../../src/codec/wire_messages.ts";
@@ -376,20 +376,34 @@ describe("encodeFrames()", () => {
     assertEquals(encodeFrames([{ group: 1, message }]), null);
   });
 
-  it("returns frames that share no memory with cbor-x (H121)", () => {
+  it("returns frames that share no memory with the encoder (H121)", () => {
     for (const envelope of ALL) {
       const frame = encodeFrame([envelope]);
       assertEquals(frame.buffer.byteLength, frame.length);
     }
   });
 
-  it("leaves cbor-x with a small, working buffer after a large frame", () => {
-    encodeFrame([append([command(1, new Uint8Array(2 << 20))])]);
-    // All encoders of a process share the buffer.
-    const text = "é".repeat(100);
-    const encoded = encode(text);
-    assert(encoded.buffer.byteLength < 1 << 20);
-    assertEquals(new Uint8Array(encoded), encodeCbor(text));
+  it("writes the same bytes as cbor-x, also after a large frame", () => {
+    encodeFrame([append([command(1, new Uint8Array(5 << 20))])]);
+    const reference = new Encoder({ useRecords: false, tagUint8Array: false });
+    for (let bits = 1; bits < 53; bits++) {
+      for (const group of [2 ** bits - 1, 2 ** bits]) {
+        const envelopes = ALL.map((envelope) => ({ ...envelope, group }));
+        assertEquals(
+          toHex(encodeFrame(envelopes).subarray(FRAME_HEADER_BYTES)),
+          toHex(reference.encode(envelopes.map(createEncoder(ENVELOPE)))),
+        );
+      }
+    }
+  });
+
+  it("writes text that UTF-8 would alter without a tag", () => {
+    const refusal = { code: "\ufeffa", message: "b\ud800" };
+    const frame = encodeControlFrame("refusal", refusal);
+    assertEquals(
+      decodeControl("refusal", frame.subarray(FRAME_HEADER_BYTES)),
+      { code: "a", message: "b\ufffd" },
+    );
   });
 
   it("writes an entry of the default maximum size into one frame", () => {
