@@ -284,7 +284,10 @@ export class LocalHost implements GroupHost {
 
   /** The quota of this host and its use, for the catalog. */
   get memory(): Readonly<
-    Pick<StateMemory, "affordableBytes" | "maxBytes" | "usedBytes">
+    Pick<
+      StateMemory,
+      "affordableBytes" | "maxBytes" | "usedBytes" | "visibleBytes"
+    >
   > {
     return this.#engine.limits.memory;
   }

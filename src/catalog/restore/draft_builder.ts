@@ -25,7 +25,7 @@ import { formatBytes } from "../../util/format_bytes.ts";
 import { noop } from "../../util/tasks.ts";
 import { SILENT_MS } from "../reconcile/bootstrap.ts";
 import { isReplacing, type Restore } from "../decisions/restores.ts";
-import { draftOf } from "../list/entries.ts";
+import { DRAFT_PREFIX, draftOf, groupOf, isDraft } from "../list/entries.ts";
 import { holdsCatalog } from "../list/view.ts";
 import { readNamedGroup } from "./group_backup.ts";
 import type {
@@ -142,8 +142,10 @@ export class DraftBuilder {
     this.#groups.reconcileMembersOf(group);
     const obstacle = this.#findMissingHosts(voters, status);
     // The drafts of other hosts may have taken the room in the meantime.
-    if (obstacle === null) this.#checkQuota(status.stateBytes ?? 0);
-    return obstacle;
+    if (obstacle !== null || this.#checkQuota(status.stateBytes ?? 0)) {
+      return obstacle;
+    }
+    return "other restores hold the room that it needs";
   }
 
   #findMissingHosts(
@@ -337,14 +339,33 @@ export class DraftBuilder {
     );
   }
 
-  #checkQuota(bytes: number): void {
-    const { name } = this.#request;
-    const freedBytes = this.#statusOf(name)?.stateBytes ?? 0;
+  /**
+   * Concurrent drafts get room in the order of their numbers, which all hosts
+   * agree on. Otherwise, they could all fail because of each other.
+   *
+   * @returns False while drafts that will fail, or that come later, hold the room.
+   * @throws {RaftError} If the state does not fit beside the earlier drafts.
+   */
+  #checkQuota(bytes: number): boolean {
+    const { group, name } = this.#request;
+    const { memory } = this.#host;
+    const sizeOf = (name: string) => this.#statusOf(name)?.stateBytes ?? 0;
+    const freedBytes = sizeOf(name);
     // Always allow a state that is no larger than the one it replaces, so that
     // a move can be canceled even on a full host.
-    if (bytes <= freedBytes) return;
-    const usedBytes = this.#host.memory.usedBytes - bytes - freedBytes;
+    if (bytes <= freedBytes) return true;
+    const earlier = [...this.#groups.list.all.values()].filter(isDraft)
+      .map((draft) => ({ name: draft.name, number: groupOf(draft) ?? group }))
+      .filter(({ number }) => number < group)
+      .sort((a, b) => a.number - b.number);
+    let usedBytes = memory.visibleBytes;
+    for (const { name } of earlier) {
+      const growth = sizeOf(name) - sizeOf(name.slice(DRAFT_PREFIX.length));
+      if (usedBytes + growth <= memory.maxBytes) usedBytes += growth;
+    }
+    usedBytes -= freedBytes;
     checkRoom(this.#groups.options, { name, bytes, usedBytes });
+    return memory.usedBytes - freedBytes <= memory.maxBytes;
   }
 
   #statusOf(name: string): GroupStatus | undefined {

@@ -113,6 +113,12 @@ export class StateMemory {
     return this.#findDefault() ?? Infinity;
   }
 
+  /** The size of all states, except for drafts and groups that have lost their name. */
+  get visibleBytes(): number {
+    return [...this.#usages].filter(({ isHidden }) => !isHidden?.())
+      .reduce((sum, { bytes }) => sum + bytes, 0);
+  }
+
   get isLoading(): boolean {
     return this.#loading.size > 0;
   }

@@ -8,6 +8,8 @@ import { startCustomMember } from "../../../src/member/start_member.ts";
 import { type KvGroup, withHosts } from "../../support/catalog/hosts.ts";
 import { startTenants } from "../../support/catalog/tenants.ts";
 import { assertMentions } from "../../support/messages.ts";
+import { present } from "../../support/present.ts";
+import { drawFrom } from "../../support/random.ts";
 
 const ROW = 10_000;
 const host = { limits: { maxStateBytes: 42 * ROW } };
@@ -43,6 +45,46 @@ describe("an oversubscribed host", () => {
       await catalog.delete("tenant-0");
       await tenants[7]?.commands.save({ key: 10, bytes: ROW });
     }));
+
+  for (const hostCount of [1, 3]) {
+    it(`lets as many concurrent restores succeed as fit on ${hostCount} hosts`, async () => {
+      const draw = drawFrom(hostCount);
+      for (let round = 0; round < 6; round++) {
+        // Together with the originals, there is room for 12 rows.
+        const sizes = [0, 1, 2].map(() =>
+          round === 0 ? 10 : [3, 7, 10, 14][draw(4)] ?? 0
+        );
+        const rows = sizes.reduce((sum, size) => sum + size, 12.5);
+        const host = () => ({ limits: { maxStateBytes: rows * ROW } });
+        await withHosts(hostCount, async (hosts) => {
+          const { servers, tenants } = await startTenants(hosts, 3, { host });
+          const backups = await Promise.all(tenants.map(async (tenant, at) => {
+            await tenant.commands.save({
+              key: 1,
+              bytes: present(sizes[at]) * ROW,
+            });
+            return await tenant.backup();
+          }));
+          const refused: number[] = [];
+          let left = 12;
+          await Promise.all(
+            backups.map((backup, at) =>
+              present(servers[at % hostCount]).catalog.create(`clone-${at}`, {
+                backup,
+                from: `tenant-${at}`,
+                timers: "keep",
+              }).then(() => left -= present(sizes[at]), (error) => {
+                assertEquals(error.code, "storeFull");
+                refused.push(present(sizes[at]));
+              })
+            ),
+          );
+          const isRight = left >= 0 && refused.every((size) => size > left);
+          assert(isRight, `Refused ${refused} of ${sizes}`);
+        });
+      }
+    });
+  }
 
   it("decides the first write to an idle key-value store by the current room", () =>
     withHosts(1, async (hosts) => {

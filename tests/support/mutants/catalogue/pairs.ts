@@ -128,8 +128,8 @@ const BUGS: readonly Bug[] = [
     id: "restores-share-the-same-room",
     what: "restores through different hosts together exceed the quota",
     patches: [{
-      find: `if (obstacle === null) this`,
-      replace: `if (obstacle === "") this`,
+      find: `if (obstacle !== null || this.#checkQuota`,
+      replace: `if (obstacle !== "" || this.#checkQuota`,
     }],
   },
   {
