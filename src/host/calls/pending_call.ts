@@ -6,7 +6,8 @@
  */
 import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
 import type { HostEngine } from "../engine/host_engine.ts";
-import { EXEMPT, type LoadShedder } from "../limits/load_shedder.ts";
+import type { MemberShedder } from "../limits/host_shedder.ts";
+import { EXEMPT } from "../limits/load_shedder.ts";
 
 /** The deadline and the abort signal of a call. */
 export interface Wait {
@@ -39,7 +40,7 @@ export class PendingCall<T> {
   isSettled = false;
   /** Limits and metrics count the calls in a batch, and not the batch itself. */
   isBatch = false;
-  /** From {@linkcode LoadShedder.admit}, and passed back once the call is served. */
+  /** From {@linkcode MemberShedder.admit}, and passed back once the call is served. */
   ticket: number = EXEMPT;
   /** The listener on `signal`. Removed when the call is settled. */
   onAbort: (() => void) | null = null;
@@ -63,7 +64,7 @@ export class PendingCall<T> {
 export interface PendingCallsOptions<Call> {
   /** Called for each call before its promise is settled. */
   readonly onSettled?: (call: Call) => void;
-  readonly shedder?: LoadShedder;
+  readonly shedder?: MemberShedder;
   /** Reports the end of each call to this host and its metrics. */
   readonly measured?: {
     readonly kind: "write" | "read";
@@ -75,7 +76,7 @@ export interface PendingCallsOptions<Call> {
 export class PendingCalls<Call extends PendingCall<never>> {
   readonly #onSettled: ((call: Call) => void) | undefined;
   readonly #measured: PendingCallsOptions<Call>["measured"];
-  readonly #shedder: LoadShedder | undefined;
+  readonly #shedder: MemberShedder | undefined;
   /** Invariant: `#calls[i].position === i`. */
   readonly #calls: Call[] = [];
   /** A lower bound on the deadlines of all unsettled calls. */
@@ -106,7 +107,13 @@ export class PendingCalls<Call extends PendingCall<never>> {
     }
     if (deadline < this.#earliestDeadline) this.#earliestDeadline = deadline;
     if (signal === undefined) return;
-    call.onAbort = () => this.reject(call, signal.reason);
+    const addedAt = engine?.clock.now() ?? 0;
+    call.onAbort = () => {
+      if (engine && !call.isBatch && call.ticket !== EXEMPT) {
+        this.#shedder?.aborted(engine.clock.now() - addedAt);
+      }
+      this.reject(call, signal.reason);
+    };
     if (signal.aborted) call.onAbort();
     else addOnAbort(signal, call.onAbort);
   }

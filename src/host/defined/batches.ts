@@ -207,7 +207,7 @@ export class Batches<R> {
       proposal.listener = listener;
       for (const call of calls.values()) call.proposal = proposal;
       sessionLimits.announce(wait);
-      proposals.addBatch(proposal, calls.size);
+      proposals.addBatch(proposal, [...calls.values()]);
     });
   }
 
@@ -218,7 +218,7 @@ export class Batches<R> {
   #reserve({ length }: Uint8Array, wait: ProposalWait): RaftError | null {
     const { room } = this.#parts.proposals;
     return room.checkSize(length + ENVELOPE_BYTES) ??
-      room.reserve(length, wait.deadline);
+      room.reserve(length, wait);
   }
 
   /** True if {@linkcode flush} has something to do. */
@@ -339,7 +339,7 @@ export class Batches<R> {
     for (const call of calls) call.proposal = proposal;
     this.#inFlight.push({ proposal, calls });
     this.#parts.sessionLimits.announce(wait);
-    this.#parts.proposals.addBatch(proposal, calls.length);
+    this.#parts.proposals.addBatch(proposal, calls);
   }
 
   #encode(calls: readonly BatchedCall[]): Uint8Array {

@@ -14,7 +14,7 @@ import type { Transport } from "../../contracts/transport.ts";
 import type { Clock } from "../../util/clock.ts";
 import { BulkLane } from "./bulk_lane.ts";
 import { GroupSlots } from "./group_slots.ts";
-import { HostShedder } from "./host_shedder.ts";
+import { HostBacklog } from "./host_shedder.ts";
 import { createSharedLimits, type SharedLimits } from "./shared_limits.ts";
 import type { StateMemory } from "./state_memory.ts";
 
@@ -43,8 +43,8 @@ export class HostLimits {
   readonly shared: SharedLimits;
   /** The sizes of the groups' states. */
   readonly memory: StateMemory;
-  readonly writeShedder: HostShedder;
-  readonly readShedder: HostShedder;
+  readonly writeBacklog: HostBacklog;
+  readonly readBacklog: HostBacklog;
   /** The snapshots that are being taken or sent. */
   readonly bulk: BulkLane;
   /** The steps of migrations that are in flight. */
@@ -66,8 +66,8 @@ export class HostLimits {
       requestTurn();
     });
     this.memory = options.memory;
-    this.writeShedder = new HostShedder(clock);
-    this.readShedder = new HostShedder(clock);
+    this.writeBacklog = new HostBacklog();
+    this.readBacklog = new HostBacklog();
     this.bulk = new BulkLane(options.transport, clock);
     this.rewriteSlots = new GroupSlots(clock, MAX_REWRITING);
     this.minSessionMs = options.minSessionMs ?? MAX_INDEX_MS;
@@ -75,8 +75,8 @@ export class HostLimits {
 
   /** Called before each slice of a tick. */
   sample(now: number): void {
-    this.writeShedder.sample(now);
-    this.readShedder.sample(now);
+    this.writeBacklog.sample(now);
+    this.readBacklog.sample(now);
   }
 
   /**

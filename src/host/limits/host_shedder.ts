@@ -1,121 +1,178 @@
 /**
  * Admission control for calls that are scattered over many groups. Such calls
- * can overload a host although no single group has a queue. More calls to a
- * group that is already busy share its batches and cost little, so the host's
- * queue counts groups instead of calls.
+ * can overload a host although no single group has a queue.
+ *
+ * A new call will wait for the host's backlog times the recent cost of a call,
+ * which is the time that calls have waited per call ahead of them. Calls that are
+ * stuck in other groups lower that cost as much as they add to the backlog.
  *
  * @module
  */
 import type { ProposalOutcome, RaftError } from "../../contracts/errors.ts";
-import type { Clock } from "../../util/clock.ts";
 import type { RawNode } from "../../core/raw_node.ts";
-import { LoadShedder } from "./load_shedder.ts";
+import type { Clock } from "../../util/clock.ts";
+import {
+  INTERVALS_PER_TIMEOUT,
+  LoadShedder,
+  MIN_TIMEOUT_MS,
+  refuseLongWait,
+} from "./load_shedder.ts";
+import { Patience } from "./patience.ts";
 
-/**
- * The host sheds calls only while at least this many groups are waiting. A few
- * slow groups do not mean that the host is overloaded, and must not affect
- * other groups.
- */
+/** A few slow groups do not mean that the host is overloaded. */
 const MIN_WAITING_GROUPS = 16;
+/** Shedding begins when the expected wait exceeds this fraction of a timeout. */
+const ONSET_SHARE = 0.8;
+/** Calls that have not slowed down by this factor may wait for something else. */
+const ONSET_SLOWDOWN = 1.5;
+/** The weight of the latest call in the moving averages. */
+const WEIGHT = 1 / 8;
 
-/**
- * The queue of groups with waiting calls. A host has one for writes and one for
- * reads.
- */
-export class HostShedder extends LoadShedder {
-  readonly tickets: Map<MemberShedder, number>;
+type TimedCall = Record<
+  "admittedAt" | "aheadCount" | "quickMs" | "ticket",
+  number
+>;
 
-  constructor(clock: Pick<Clock, "now">) {
-    const tickets = new Map<MemberShedder, number>();
-    super(clock, Infinity, () => tickets.size);
-    this.tickets = tickets;
+/** A host has one backlog of writes and one of reads. */
+export class HostBacklog {
+  /** The members that have calls. */
+  readonly members: Set<MemberShedder> = new Set();
+  readonly patience: Patience = new Patience();
+  count = 0;
+  /** The shortest wait behind this backlog, or 0 once a caller has given up. */
+  leastMs = Infinity;
+  #waitedMs = 0;
+  #aheadCount = 0;
+  #measuredAt = 0;
+  #isShedding = false;
+
+  /** Corrects `count`, from which only served calls are subtracted at once. */
+  sample(now: number): void {
+    this.count = 0;
+    for (const member of this.members) {
+      const count = member.countForHost();
+      if (count === 0) this.members.delete(member);
+      this.count += count;
+    }
+    // Refused calls cannot correct the cost, so it must expire.
+    const isOld = now - this.#measuredAt > this.#waitedMs;
+    if (isOld || !this.#isCrowded && !this.#isShedding) this.#reset();
   }
 
-  override sample(now: number): void {
-    for (const member of this.tickets.keys()) {
-      if (!member.waitsForHost) member.leaveHost();
-    }
-    // The throughput of a few slow groups says nothing about the host's capacity.
-    if (this.tickets.size >= MIN_WAITING_GROUPS || this.isStanding) {
-      super.sample(now);
-    } else this.reset();
+  measure({ admittedAt, aheadCount, quickMs }: TimedCall, now: number): void {
+    if (aheadCount < (this.#isShedding ? 1 : MIN_WAITING_GROUPS)) return;
+    const ms = now - admittedAt;
+    // Batching lowers the cost, so a short wait says nothing about a long backlog.
+    if (ms < quickMs) return this.#reset();
+    const weight = this.#aheadCount === 0 ? 1 : WEIGHT;
+    this.#waitedMs += weight * (ms - this.#waitedMs);
+    this.#aheadCount += weight * (aheadCount - this.#aheadCount);
+    this.#measuredAt = now;
+    this.leastMs = Math.min(this.leastMs, ms);
+  }
+
+  /** Returns the expected wait of a new call, or 0 unless the host is overloaded. */
+  waitMs(leftMs: number): number {
+    const hasSlowed = this.#waitedMs > ONSET_SLOWDOWN * this.leastMs;
+    if (!hasSlowed || !this.#isCrowded) return 0;
+    const waitMs = this.count * this.#waitedMs / this.#aheadCount;
+    this.#isShedding ||=
+      waitMs > ONSET_SHARE * Math.max(leftMs, MIN_TIMEOUT_MS);
+    return this.#isShedding ? waitMs : 0;
+  }
+
+  get #isCrowded(): boolean {
+    return this.members.size >= MIN_WAITING_GROUPS;
+  }
+
+  #reset(): void {
+    this.#waitedMs = this.#aheadCount = 0;
+    this.leastMs = Infinity;
+    this.#isShedding = false;
   }
 }
 
-/**
- * The load shedder of one member. It joins the host's queue when a call
- * arrives, and leaves it as soon as any call has been served.
- */
+/** The load shedder of one member, whose calls also count toward its host's backlog. */
 export class MemberShedder extends LoadShedder {
-  readonly #host: HostShedder;
+  readonly #host: HostBacklog;
   readonly #core: Pick<RawNode, "leader">;
-  /** True from a call's timeout until the group makes progress again. */
-  #isStuck = false;
+  /** The oldest and the newest call. Timing all would favor busy groups. */
+  readonly #timed: TimedCall[] = [];
 
   constructor(
-    host: HostShedder,
-    core: Pick<RawNode, "leader">,
-    clock: Pick<Clock, "now">,
-    timeoutMs: number,
+    host: HostBacklog,
+    { clock, core, settings }: {
+      readonly clock: Pick<Clock, "now">;
+      readonly core: Pick<RawNode, "leader">;
+      readonly settings: { readonly timeoutMs: number };
+    },
     countWaiting: () => number,
   ) {
-    super(clock, timeoutMs, countWaiting);
+    super(clock, settings.timeoutMs, countWaiting);
     this.#host = host;
     this.#core = core;
   }
 
-  /**
-   * False if the calls wait for a quorum or a hung machine. Such groups would look
-   * like a queue that never moves, and the host would refuse all healthy ones.
-   */
-  get waitsForHost(): boolean {
-    return this.#core.leader !== null && !this.#isStuck &&
-      this.countWaiting() > 0;
+  /** Calls that wait for an election say nothing about the host's capacity. */
+  countForHost(): number {
+    return this.#core.leader === null ? 0 : this.countWaiting();
   }
 
-  override check(
-    deadline: number,
+  /** Like `check`, but also considers the host's backlog and the call's signal. */
+  checkCall(
+    { deadline, signal }: { deadline: number; signal: unknown },
     action: string,
     outcome?: ProposalOutcome,
   ): RaftError | null {
-    const refusal = super.check(deadline, action, outcome);
-    const { tickets } = this.#host;
-    if (tickets.size < MIN_WAITING_GROUPS || tickets.has(this)) return refusal;
-    return refusal ??
-      this.#host.check(deadline, `${action} on this busy host`, outcome);
+    const host = this.#host;
+    const now = this.clock.now();
+    const leftMs = Math.min(
+      deadline - now,
+      signal ? host.patience.ms(now) : Infinity,
+    );
+    const queue = { count: host.count, leftMs, waitMs: host.waitMs(leftMs) };
+    const refusal = this.check(now + leftMs, action, outcome) ??
+      refuseLongWait(queue, `${action} on this busy host`, outcome);
+    if (refusal !== null) host.patience.renew(now);
+    return refusal;
   }
 
   override admit(deadline: number): number {
-    const { tickets } = this.#host;
-    if (!tickets.has(this)) {
-      const latest = this.clock.now() + this.timeoutMs;
-      tickets.set(this, this.#host.admit(Math.min(deadline, latest)));
-    }
-    return super.admit(deadline);
+    const { members, patience } = this.#host;
+    const now = this.clock.now();
+    const leftMs = Math.min(deadline - now, patience.ms(now), this.timeoutMs);
+    const ticket = super.admit(now + leftMs);
+    const quickMs = Math.max(leftMs, MIN_TIMEOUT_MS) / INTERVALS_PER_TIMEOUT;
+    const aheadCount = this.#host.count++;
+    if (!members.has(this)) this.#timed.length = 0;
+    members.add(this);
+    const call = { ticket, admittedAt: now, aheadCount, quickMs };
+    this.#timed[Math.min(this.#timed.length, 1)] = call;
+    return ticket;
   }
 
   override served(ticket: number): void {
     super.served(ticket);
-    this.#isStuck = false;
-    const hostTicket = this.#host.tickets.get(this);
-    if (hostTicket === undefined) return;
-    this.leaveHost();
-    this.#host.served(hostTicket);
+    const host = this.#host;
+    host.patience.served();
+    if (host.count > 0) host.count--;
+    const [timed] = this.#timed;
+    if (timed === undefined || ticket < timed.ticket) return;
+    this.#timed.shift();
+    host.measure(timed, this.clock.now());
   }
 
   override expired(): void {
     super.expired();
-    this.#isStuck = true;
-    this.#host.expired();
+    this.#host.leastMs = 0;
   }
 
-  override progressed(): void {
-    super.progressed();
-    this.#isStuck = false;
-    this.#host.progressed();
+  aborted(waitedMs: number): void {
+    this.#host.leastMs = 0;
+    this.#host.patience.aborted(waitedMs, this.clock.now());
   }
 
   leaveHost(): void {
-    this.#host.tickets.delete(this);
+    this.#host.members.delete(this);
   }
 }

@@ -8,14 +8,16 @@
  * capacity only behind a *standing queue*. As in CoDel, a queue is standing once
  * no new call has got through it for a whole interval.
  *
+ * A call counts until it has run, even if its caller has given up.
+ *
  * @module
  */
 import { type ProposalOutcome, RaftError } from "../../contracts/errors.ts";
 import type { Clock } from "../../util/clock.ts";
 
-const INTERVALS_PER_TIMEOUT = 16;
+export const INTERVALS_PER_TIMEOUT = 16;
 /** Shorter intervals would mistake ordinary latency for a standing queue. */
-const MIN_TIMEOUT_MS = 1_000;
+export const MIN_TIMEOUT_MS = 1_000;
 /**
  * Maximum expected wait, as a fraction of a call's timeout. It is well below
  * two thirds, the time left to renew a lease whose TTL equals the timeout.
@@ -25,11 +27,6 @@ const MAX_WAIT_SHARE = 0.5;
 const MAX_GROWTH = 2;
 /** Decay of the earlier intervals' weight after each new interval. */
 const DECAY = 0.85;
-/**
- * How long a standing queue without a timeout of its own outlasts its last call. A
- * host must remember it from one wave of calls to the next, even if all time out.
- */
-const MAX_IDLE_MS = 10_000;
 
 /** The ticket of the library's own calls, which are never shed. */
 export const EXEMPT = 0;
@@ -57,6 +54,21 @@ class Interval implements Throughput {
     this.lastTicket = lastTicket;
     this.backlog = backlog;
   }
+}
+
+/** Returns the error for a call that would wait too long for its timeout. */
+export function refuseLongWait(
+  { count, leftMs, waitMs }: Record<"count" | "leftMs" | "waitMs", number>,
+  action: string,
+  outcome?: ProposalOutcome,
+): RaftError | null {
+  if (waitMs <= Math.max(0, leftMs) * MAX_WAIT_SHARE) return null;
+  const [wait, timeout] = [waitMs, leftMs].map(Math.round);
+  return new RaftError(
+    "overloaded",
+    `${action}: ${count} waiting calls need about ${wait} ms, which is too long for a timeout of ${timeout} ms`,
+    { outcome },
+  );
 }
 
 export class LoadShedder {
@@ -88,10 +100,6 @@ export class LoadShedder {
     this.countWaiting = countWaiting;
   }
 
-  protected get isStanding(): boolean {
-    return this.#first !== undefined;
-  }
-
   /** Returns the error for a new call that is likely to miss its deadline. */
   check(
     deadline: number,
@@ -101,7 +109,7 @@ export class LoadShedder {
     const interval = this.#interval;
     if (this.#first === undefined || interval === undefined) return null;
     const now = this.clock.now();
-    const leftMs = Math.round(deadline - now);
+    const leftMs = deadline - now;
     const maxCount = this.#isShedding
       ? Infinity
       : MAX_GROWTH * interval.backlog;
@@ -111,17 +119,13 @@ export class LoadShedder {
     if (isOver || this.#hasEnded(now)) this.reset();
     const rate = this.#sums ?? (interval.isOverdue ? this.#first : undefined);
     if (rate === undefined) return null;
-    const waitMs = Math.round(count * rate.ms / Math.max(rate.served, 1));
+    const waitMs = count * rate.ms / Math.max(rate.served, 1);
     if (waitMs <= leftMs * MAX_WAIT_SHARE) return null;
     // Callers that wait for their results keep the queue at a constant length.
     this.#isShedding ||= count > interval.backlog || interval.hasExpired;
     if (!this.#isShedding) return null;
     interval.hasRefused = true;
-    return new RaftError(
-      "overloaded",
-      `${action}: ${count} waiting calls need about ${waitMs} ms, which is too long for a timeout of ${leftMs} ms`,
-      { outcome },
-    );
+    return refuseLongWait({ count, leftMs, waitMs }, action, outcome);
   }
 
   /** Returns the ticket of a call that joins the queue. */
@@ -192,9 +196,8 @@ export class LoadShedder {
   }
 
   #hasEnded(now: number): boolean {
-    const intervalMs = this.timeoutMs / INTERVALS_PER_TIMEOUT;
     return this.#wasEmpty &&
-      this.#idleMs(now) > Math.min(intervalMs, MAX_IDLE_MS);
+      this.#idleMs(now) * INTERVALS_PER_TIMEOUT > this.timeoutMs;
   }
 
   /** Returns the time since the last sample that found a waiting call. */

@@ -127,10 +127,8 @@ export class Reads<Q, A> {
     this.#context = context;
     this.#proposals = proposals;
     this.#shedder = new MemberShedder(
-      context.engine.limits.readShedder,
-      context.core,
-      context.clock,
-      context.settings.timeoutMs,
+      context.engine.limits.readBacklog,
+      context,
       () => this.#countRunnable(),
     );
     this.#calls = new PendingCalls({
@@ -304,7 +302,7 @@ export class Reads<Q, A> {
   ): Promise<A> {
     // Barriers cost the machine nothing, and health checks and feeds rely on them.
     const refusal = this.#checkLimits(wait) ??
-      (query && this.#shedder.check(wait.deadline, "Cannot read"));
+      (query && this.#shedder.checkCall(wait, "Cannot read"));
     if (refusal !== null) return this.#calls.refuse(refusal);
     return new Promise((resolve, reject) => {
       const read = new Read<Q, A>(query, wait, resolve, reject);
@@ -490,10 +488,15 @@ export class Reads<Q, A> {
     }
     if (!isInstance(answer, Promise)) return this.#finish(read, answer as A);
     this.#runningCount++;
+    const end = (settle: () => void) => {
+      this.#runningCount--;
+      if (read.isSettled) this.#shedder.served(read.ticket);
+      else settle();
+    };
     answer.then(
-      (value) => this.#finish(read, value),
-      (error) => this.#calls.fail(read, error),
-    ).then(() => this.#runningCount--);
+      (value) => end(() => this.#finish(read, value)),
+      (error) => end(() => this.#calls.fail(read, error)),
+    );
   }
 
   /** Resolves the read, unless its lease has ended meanwhile (H95). */

@@ -1,5 +1,6 @@
 /**
- * Proposals that wait until the entry at their index is applied.
+ * Proposals that wait until the entry at their index is applied, even if their
+ * callers have given up.
  *
  * @module
  */
@@ -27,6 +28,13 @@ export class AppendedProposals<R> {
   /** Returns one of the proposals that wait at an index. */
   at(index: LogIndex): Proposal<R> | undefined {
     return this.#waiters.get(index);
+  }
+
+  /** Returns a copy, so that the caller may remove proposals. */
+  list(): Proposal<R>[] {
+    const all = [...this.#waiters.values()];
+    for (const { nextWaiter } of all) if (nextWaiter) all.push(nextWaiter);
+    return all;
   }
 
   add(proposal: Proposal<R>): void {

@@ -22,6 +22,8 @@ import { type Proposal, RESEND_MS } from "./proposal.ts";
  * connection was lost, or a snapshot may have covered the entry.
  */
 const RESPONSE_GRACE_MS = 500;
+/** How long the leader is assumed to hold a request that nobody awaits. */
+const ABANDONED_MS = 10_000;
 
 /** The state of a member when it sent a request. */
 interface StateAtSend {
@@ -164,12 +166,21 @@ export class ForwardedRequests<R> {
     return overdue;
   }
 
-  /** Removes the requests whose proposals are all settled. */
-  forgetSettled(): void {
-    for (const [requestId, { proposals }] of this.#requests) {
-      const isOver = proposals.every(({ isSettled }) => isSettled);
+  /**
+   * Removes the old requests that nobody awaits.
+   *
+   * @returns The number of settled calls in the remaining requests.
+   */
+  forgetSettled(now: number): number {
+    let count = 0;
+    for (const [requestId, { arrivesBy, proposals }] of this.#requests) {
+      const settled = proposals.filter(({ isSettled }) => isSettled);
+      const isOver = settled.length === proposals.length &&
+        now >= (arrivesBy ?? now) + ABANDONED_MS;
       if (isOver) this.#requests.delete(requestId);
+      else for (const { callCount } of settled) count += callCount;
     }
+    return count;
   }
 
   clear(): void {

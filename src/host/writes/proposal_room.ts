@@ -7,6 +7,7 @@
 import type { RaftError } from "../../contracts/errors.ts";
 import { formatBytes, formatExcess } from "../../util/format_bytes.ts";
 import { countOf } from "../../util/wording.ts";
+import type { Wait } from "../calls/pending_call.ts";
 import type { MemberContext } from "../context/context.ts";
 import { MemberShedder } from "../limits/host_shedder.ts";
 import type { Share } from "../limits/shared_limits.ts";
@@ -24,15 +25,14 @@ export class ProposalRoom {
   #count = 0;
   #bytes = 0;
 
-  constructor(context: MemberContext) {
+  /** @param countAbandoned Counts the settled calls that the group has yet to run. */
+  constructor(context: MemberContext, countAbandoned: () => number) {
     this.#context = context;
-    const { clock, core, engine, logSize, settings } = context;
+    const { core, engine, logSize, settings } = context;
     this.shedder = new MemberShedder(
-      engine.limits.writeShedder,
-      core,
-      clock,
-      settings.timeoutMs,
-      () => this.#count,
+      engine.limits.writeBacklog,
+      context,
+      () => this.#count + countAbandoned(),
     );
     this.#pending = context.share("proposals", {
       ownLimit: Math.max(
@@ -50,8 +50,8 @@ export class ProposalRoom {
   }
 
   /** Counts a command toward the limits, or returns why it exceeds one. */
-  reserve(bytes: number, deadline: number): RaftError | null {
-    const refusal = this.checkLimits(bytes) ?? this.checkLoad(deadline);
+  reserve(bytes: number, wait: Wait): RaftError | null {
+    const refusal = this.checkLimits(bytes) ?? this.checkLoad(wait);
     if (refusal === null) this.take(bytes);
     return refusal;
   }
@@ -99,8 +99,8 @@ export class ProposalRoom {
   }
 
   /** Returns the error if a command is unlikely to finish by its deadline. */
-  checkLoad(deadline: number): RaftError | null {
-    return this.shedder.check(deadline, "Cannot propose", "notAppended");
+  checkLoad(wait: Wait): RaftError | null {
+    return this.shedder.checkCall(wait, "Cannot propose", "notAppended");
   }
 
   #checkPending(bytes: number): RaftError | null {

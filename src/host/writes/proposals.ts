@@ -77,6 +77,10 @@ export class Proposals<R> {
   readonly #forwarded: ForwardedRequests<R> = new ForwardedRequests();
   /** Proposals of stage `appended`. */
   readonly #appended: AppendedProposals<R> = new AppendedProposals();
+  /** Settled calls in `#appended`. They remain load until they are applied. */
+  #abandonedAppends = 0;
+  /** Settled calls in `#forwarded`, as of the last tick. */
+  #abandonedForwards = 0;
   #lastRequestId: number;
   #appliedIndex: LogIndex;
   /** Term of the last applied entry, or 0 if there is none. */
@@ -85,7 +89,12 @@ export class Proposals<R> {
   constructor(context: MemberContext) {
     this.#context = context;
     const { clock, core, engine } = context;
-    this.room = new ProposalRoom(context);
+    this.room = new ProposalRoom(
+      context,
+      () =>
+        this.#abandonedAppends +
+        (this.#forwarded.size > 0 ? this.#abandonedForwards : 0),
+    );
     this.#calls = new PendingCalls({
       shedder: this.room.shedder,
       onSettled: (proposal) => this.#release(proposal),
@@ -99,10 +108,10 @@ export class Proposals<R> {
     return this.#calls.count - this.#batchCount;
   }
 
-  /** True if no call, batch or forwarded request is pending or queued. */
+  /** False while any work remains, even if its callers have given up. */
   get isEmpty(): boolean {
     return this.#calls.count === 0 && this.#forwarded.size === 0 &&
-      this.#queue.length === 0;
+      this.#queue.length === 0 && this.#abandonedAppends === 0;
   }
 
   /** Number of forwarded requests whose outcome is not known yet. */
@@ -124,22 +133,23 @@ export class Proposals<R> {
    */
   async hold<T>(
     bytes: number,
-    { deadline }: Wait,
+    wait: Wait,
     prepare: (ticket: number) => Promise<T>,
   ): Promise<T> {
-    const refusal = this.room.reserve(bytes, deadline);
+    const refusal = this.room.reserve(bytes, wait);
     if (refusal !== null) return await this.#calls.refuse(refusal);
     try {
-      return await prepare(this.room.shedder.admit(deadline));
+      return await prepare(this.room.shedder.admit(wait.deadline));
     } finally {
       this.room.unreserve(bytes);
     }
   }
 
   /** Queues a batch of calls, each of which has reserved its room. */
-  addBatch(batch: Proposal<R>, callCount: number): void {
+  addBatch(batch: Proposal<R>, calls: readonly { ticket: number }[]): void {
     batch.isBatch = true;
-    batch.callCount = callCount;
+    batch.callCount = calls.length;
+    batch.ticket = calls.at(-1)?.ticket ?? EXEMPT;
     this.#enqueue(batch);
     const refusal = this.room.checkSize(batch.bytes);
     if (refusal !== null) this.#calls.reject(batch, refusal);
@@ -163,7 +173,7 @@ export class Proposals<R> {
     const refusal = isUnlimited
       ? room.checkSize(data.length)
       : room.checkLimits(data.length) ??
-        (ticket === undefined ? room.checkLoad(deadline) : null);
+        (ticket === undefined ? room.checkLoad(wait) : null);
     if (refusal !== null) return this.#calls.refuse(refusal);
     const notices = onAppended && new AppendNotices(onAppended);
     const committed = new Promise<Committed<R>>((resolve, reject) => {
@@ -213,7 +223,7 @@ export class Proposals<R> {
     const last = entries.at(-1);
     if (last === undefined) return;
     this.room.shedder.progressed();
-    if (this.#calls.count > 0) this.#settleApplied(entries, outcomes);
+    if (!this.isEmpty) this.#settleApplied(entries, outcomes);
     this.#appliedIndex = last.index;
     this.#appliedTerm = last.term;
   }
@@ -226,10 +236,10 @@ export class Proposals<R> {
     if (last.index <= this.#appliedIndex) return;
     this.#appliedIndex = last.index;
     this.#forwarded.skipped(last);
-    for (const proposal of this.#calls) {
-      const isReplaced = proposal.stage === "appended" &&
-        proposal.index <= last.index;
-      if (isReplaced) this.#retryOrReject(proposal, resultGone(proposal));
+    for (const proposal of this.#appended.list()) {
+      if (proposal.index > last.index) continue;
+      this.#retryOrReject(proposal, resultGone(proposal));
+      this.#untrack(proposal);
     }
     if (last.term > this.#appliedTerm) this.#enterTerm(last.term);
   }
@@ -237,10 +247,12 @@ export class Proposals<R> {
   /** Retries or rejects overdue forwarded proposals, and enforces deadlines. */
   expire(now: number): void {
     // The leader looks idle while a large request is on its way, but links that
-    // close when idle must stay open for the response.
-    if (this.#forwarded.size > 0 && this.#calls.count > 0) {
+    // close when idle must stay open for the response. Only ticks remove a request
+    // that nobody awaits.
+    if (this.#forwarded.size > 0) {
       const { core, engine } = this.#context;
-      if (engine.transport.idleMs !== undefined) core.wake();
+      const isAwaited = this.#calls.count > 0;
+      if (!isAwaited || engine.transport.idleMs !== undefined) core.wake();
     }
     const overdue = this.#forwarded.takeOverdue(now);
     for (const proposal of overdue) {
@@ -252,8 +264,8 @@ export class Proposals<R> {
       now,
       (proposal) => expired(proposal, this.#context),
     );
+    this.#abandonedForwards = this.#forwarded.forgetSettled(now);
     if (hasExpired) {
-      this.#forwarded.forgetSettled();
       this.#queue = this.#queue.filter(({ isSettled }) => !isSettled);
     }
   }
@@ -416,11 +428,13 @@ export class Proposals<R> {
     let { index } = first;
     const { term } = first;
     for (const proposal of chunk) {
-      if (!proposal.isSettled && proposal.stage === stage) {
+      if (proposal.stage === stage) {
         proposal.index = index;
         proposal.term = term;
-        proposal.notices?.send(proposal);
-        proposal.listener?.(proposal);
+        if (!proposal.isSettled) {
+          proposal.notices?.send(proposal);
+          proposal.listener?.(proposal);
+        }
         // The member has skipped this entry, usually by installing a snapshot.
         if (index <= this.#appliedIndex) {
           this.#retryOrReject(proposal, resultGone(proposal));
@@ -428,6 +442,7 @@ export class Proposals<R> {
         else {
           proposal.stage = "appended";
           this.#appended.add(proposal);
+          if (proposal.isSettled) this.#abandonedAppends += proposal.callCount;
         }
       }
       index++;
@@ -522,9 +537,8 @@ export class Proposals<R> {
    */
   #enterTerm(term: Term): void {
     this.#appliedTerm = term;
-    for (const proposal of this.#calls) {
-      const isLost = proposal.stage === "appended" && proposal.term < term;
-      if (isLost) this.#retry(proposal);
+    for (const proposal of this.#appended.list()) {
+      if (proposal.term < term) this.#retry(proposal);
     }
     const superseded = this.#forwarded.takeSuperseded(term);
     if (superseded.length === 0) return;
@@ -543,7 +557,11 @@ export class Proposals<R> {
     if (proposal.term !== term) return this.#retry(proposal);
     this.#untrack(proposal);
     proposal.stage = "applied";
-    if (outcome.type === "refused") {
+    if (proposal.isSettled) {
+      for (let call = 0; call < proposal.callCount; call++) {
+        this.room.shedder.served(proposal.ticket);
+      }
+    } else if (outcome.type === "refused") {
       this.#calls.fail(proposal, outcome.error);
     } else if (outcome.type === "leaderRefused") {
       this.#refuse(proposal, refusedByLeader(outcome.code, outcome));
@@ -573,11 +591,15 @@ export class Proposals<R> {
     if (proposal.isBatch) this.#batchCount--;
     else this.room.free(proposal.bytes);
     proposal.data = NO_BYTES;
-    this.#untrack(proposal);
+    if (proposal.stage === "appended") {
+      this.#abandonedAppends += proposal.callCount;
+    }
   }
 
   #untrack(proposal: Proposal<R>): void {
-    if (proposal.stage === "appended") this.#appended.remove(proposal);
+    if (proposal.stage !== "appended") return;
+    this.#appended.remove(proposal);
+    if (proposal.isSettled) this.#abandonedAppends -= proposal.callCount;
   }
 }
 

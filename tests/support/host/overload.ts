@@ -8,6 +8,8 @@ import { assert, assertEquals } from "@std/assert";
 import { isRaftError } from "../../../src/contracts/errors.ts";
 import { microtasks, watch, type World } from "./world.ts";
 
+const GAVE_UP = new Error("The caller has given up");
+
 export interface Load {
   /** The time that the bottleneck spends on one call. */
   readonly costMs: number;
@@ -49,6 +51,7 @@ export async function offer(world: World, load: Load): Promise<Tally> {
     if (clock.now() <= endsAt) tally.goodput += costMs / durationMs;
   };
   const fail = (error: unknown) => {
+    if (error === GAVE_UP) return void tally.failed++;
     if (!isRaftError(error)) throw error;
     const { code, outcome } = error;
     if (code === "overloaded" && outcome !== "unknown") tally.refused++;
@@ -66,6 +69,13 @@ export async function offer(world: World, load: Load): Promise<Tally> {
 
 export function delay({ clock }: World, ms: number): Promise<void> {
   return new Promise((resolve) => clock.setTimer(resolve, ms));
+}
+
+/** Like `AbortSignal.timeout`, with the world's clock. */
+export function abortAfter({ clock }: World, ms: number): AbortSignal {
+  const controller = new AbortController();
+  clock.setTimer(() => controller.abort(GAVE_UP), ms);
+  return controller.signal;
 }
 
 /** Asserts that the excess is refused, and that a normal load then passes. */

@@ -96,8 +96,8 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     what: "the first entry of a term marks proposals of that term as replaced",
     tests: PROPOSAL_TESTS,
     patches: [{
-      find: `proposal.stage === "appended" && proposal.term < term;`,
-      replace: `proposal.stage === "appended" && proposal.term <= term;`,
+      find: `if (proposal.term < term) this.#retry`,
+      replace: `if (proposal.term <= term) this.#retry`,
     }],
   },
   {
@@ -109,9 +109,8 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
       "tests/unit/host/snapshots/following_test.ts",
     ],
     patches: [{
-      find:
-        `if (isReplaced) this.#retryOrReject(proposal, resultGone(proposal));`,
-      replace: ``,
+      find: `if (proposal.index > last.index) continue;`,
+      replace: `continue;`,
     }],
   },
   {
@@ -123,10 +122,9 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
       "tests/unit/host/snapshots/following_test.ts",
     ],
     patches: [{
-      find:
-        `if (isReplaced) this.#retryOrReject(proposal, resultGone(proposal));`,
+      find: `if (proposal.index > last.index) continue;`,
       replace:
-        `if (isReplaced) this.#calls.reject(proposal, withOutcome(resultGone(proposal), "notAppended"));`,
+        `if (proposal.index > last.index) continue; this.#calls.reject(proposal, withOutcome(resultGone(proposal), "notAppended"));`,
     }],
   },
   {

@@ -11,7 +11,6 @@ const TIMEOUT_MS = 10_000;
 const TICK_MS = 100;
 
 interface History {
-  /** A host's queue has no timeout of its own. */
   readonly timeoutMs: number;
   readonly stallMs: number;
   /** How much longer the queue is idle than a standing one is remembered. */
@@ -20,13 +19,13 @@ interface History {
   readonly ticksWhileIdle: boolean;
   /** True if one of the library's own calls ends the idle time. */
   readonly hasOwnCall: boolean;
-  /** A host checks no call until this many groups wait. */
+  /** Calls that join the queue without a check. */
   readonly uncheckedCount: number;
   readonly callsPerTick: number;
 }
 
 const HISTORY: fc.Arbitrary<History> = fc.record({
-  timeoutMs: fc.constantFrom(TIMEOUT_MS, Infinity),
+  timeoutMs: fc.constantFrom(TIMEOUT_MS, 16 * TIMEOUT_MS),
   stallMs: fc.integer({ min: TICK_MS, max: TIMEOUT_MS }),
   idleMs: fc.integer({ min: TICK_MS, max: 60_000 }),
   ticksWhileIdle: fc.boolean(),
@@ -56,7 +55,7 @@ function countRefusals(history: History): number {
   runOwnCall(history.stallMs);
   runOwnCall(TICK_MS);
   pass(TICK_MS);
-  const idleMs = Math.min(history.timeoutMs / 16, 10_000) + history.idleMs;
+  const idleMs = history.timeoutMs / 16 + history.idleMs;
   if (history.ticksWhileIdle) pass(idleMs);
   else now += idleMs;
   if (history.hasOwnCall) runOwnCall(TICK_MS);

@@ -15,7 +15,7 @@ import { Proposals } from "../../../../src/host/writes/proposals.ts";
 import type { RawNode } from "../../../../src/core/raw_node.ts";
 import { memberContext } from "../../../support/host/member_context.ts";
 
-it("a forwarded call is removed when all its callers have timed out", async () => {
+it("a forwarded call is removed some time after all its callers have timed out", async () => {
   const core: Partial<RawNode> = {
     wake: () => {},
     id: 1,
@@ -42,8 +42,11 @@ it("a forwarded call is removed when all its callers have timed out", async () =
   assertEquals(proposals.forwardedCount, 2);
   proposals.expire(100);
   await assertRejects(() => early, RaftError, "its deadline passed");
-  assertEquals([proposals.forwardedCount, proposals.pendingCount], [1, 1]);
+  assertEquals([proposals.forwardedCount, proposals.pendingCount], [2, 1]);
   proposals.expire(200);
   await assertRejects(() => late, RaftError, "its deadline passed");
+  // The leader may still run them, so they count as load.
+  assertEquals([proposals.forwardedCount, proposals.pendingCount], [2, 0]);
+  proposals.expire(10_100);
   assertEquals([proposals.forwardedCount, proposals.pendingCount], [0, 0]);
 });

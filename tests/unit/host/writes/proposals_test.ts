@@ -21,6 +21,7 @@ import {
 } from "../../../support/host/world.ts";
 import type { RawNode } from "../../../../src/core/raw_node.ts";
 import { memberContext } from "../../../support/host/member_context.ts";
+import { drawFrom } from "../../../support/random.ts";
 
 const BYTES = new Uint8Array(10);
 
@@ -521,6 +522,98 @@ describe("Proposals.expire()", () => {
     assertEquals(rejection(forwarded()), ["timeout", "unknown"]);
     assertEquals(rejection(queued()), ["noLeader", "notAppended"]);
     assertEquals(proposals.pendingCount, 0);
+  });
+});
+
+describe("a proposal whose caller has given up", () => {
+  const countOf = ({ room }: Proposals<string>) => room.shedder.countForHost();
+
+  for (const isForwarded of [false, true]) {
+    it(`counts as load from when it is ${isForwarded ? "forwarded" : "appended"} until it is applied`, () => {
+      const core = new FakeCore();
+      const proposals = registry(core);
+      if (isForwarded) core.follow(1);
+      const giveUp = new AbortController();
+      add(proposals, BYTES, { signal: giveUp.signal });
+      add(proposals);
+      proposals.flush();
+      // This one is never sent.
+      add(proposals);
+      giveUp.abort();
+      proposals.expire(1_000);
+      assertEquals([proposals.pendingCount, countOf(proposals)], [0, 2]);
+      proposals.applied([requestEntry(1, 1, core.lastRequestId)], [
+        result("a"),
+      ]);
+      proposals.expire(1_001);
+      assertEquals(countOf(proposals), 1);
+      proposals.applied([entry(1, 2)], [result("b")]);
+      assertEquals([countOf(proposals), proposals.isEmpty], [0, true]);
+    });
+  }
+
+  it("stops counting, whatever becomes of its entry", () => {
+    for (let seed = 1; seed <= 300; seed++) {
+      const draw = drawFrom(seed);
+      const core = new FakeCore();
+      const proposals = registry(core);
+      const controllers: AbortController[] = [];
+      let [applied, last, now] = [0, 0, 0];
+      const apply = () => {
+        last = Math.max(last, ++applied);
+        proposals.applied([entry(core.term, applied)], [result("a")]);
+      };
+      const locate = () => {
+        const index = last + 1;
+        last += 40;
+        return { type: "appended", term: core.term, index } as const;
+      };
+      const respond = (outcome: ForwardResponse["outcome"]) =>
+        proposals.responded({
+          requestId: core.lastRequestId - draw(2),
+          outcome,
+        });
+      const steps = [
+        () => {
+          controllers.push(new AbortController());
+          const { signal } = controllers.at(-1) ?? {};
+          const isRetryable = draw(2) === 0;
+          add(proposals, BYTES, { deadline: now + 3_000, isRetryable, signal });
+        },
+        () => {
+          if (core.role === "leader") core.next = locate();
+          proposals.unblock();
+          proposals.flush();
+        },
+        () => controllers[draw(controllers.length)]?.abort(),
+        () => proposals.expire(now += draw(2_500)),
+        () => respond(locate()),
+        () => respond({ type: "dropped", reason: "noLeader" }),
+        () => proposals.peerLost(2, now, draw(2) === 0),
+        () => {
+          applied += draw(last - applied + 1);
+          proposals.installed({ index: applied, term: core.term });
+        },
+        () => {
+          // The next leader may reuse the indexes that were not applied.
+          last = applied;
+          if (draw(2) === 0) core.follow(core.term + 1);
+          else core.lead(core.term + 1, last + 1);
+        },
+        apply,
+      ];
+      for (let step = 0; step < 80; step++) {
+        steps[draw(draw(2) === 0 ? 3 : steps.length)]?.();
+        assert(countOf(proposals) >= proposals.pendingCount, `seed ${seed}`);
+      }
+      do apply(); while (applied < last);
+      proposals.expire(now + 3_000);
+      proposals.expire(now + 14_000);
+      proposals.unblock();
+      proposals.flush();
+      const end = [countOf(proposals), proposals.isEmpty];
+      assertEquals(end, [0, true], `seed ${seed}`);
+    }
   });
 });
 

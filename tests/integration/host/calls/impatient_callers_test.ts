@@ -1,0 +1,235 @@
+/** Tests that load is measured in work, whatever its callers do meanwhile. */
+import { describe, it } from "node:test";
+import { assert, assertEquals } from "@std/assert";
+import { decodeOwnCbor } from "../../../../src/codec/cbor.ts";
+import { createDurableClient } from "../../../../src/durable_object/durable_client.ts";
+import { serveCall } from "../../../../src/durable_object/encoding.ts";
+import type { WaitOptions } from "../../../../src/host/options.ts";
+import { defineMachine } from "../../../../src/machines/define/define_machine.ts";
+import type { Call } from "../../../../src/rpc/calls.ts";
+import { Journal } from "../../../support/host/machines.ts";
+import {
+  abortAfter,
+  delay,
+  offer,
+  run,
+} from "../../../support/host/overload.ts";
+import {
+  memberAt,
+  type TestGroup,
+  type TestMachine,
+  withWorld,
+  type World,
+} from "../../../support/host/world.ts";
+import { present } from "../../../support/present.ts";
+import { drawFrom, seededRandom } from "../../../support/random.ts";
+
+const COST_MS = 50;
+
+type Work = (count: number) => Promise<void>;
+type Caller = (options: WaitOptions) => Promise<unknown>;
+
+/** Returns work that its users must take turns at. */
+function serialWork(world: World): Work {
+  let queue = Promise.resolve();
+  return (count) => queue = queue.then(() => delay(world, count * COST_MS));
+}
+
+function newMachine(work: Work): TestMachine {
+  const machine: TestMachine = new Journal();
+  machine.apply = (commands) =>
+    work(commands.length).then(() => commands.map(() => 0));
+  machine.query = () => work(1).then(() => []);
+  return machine;
+}
+
+function startGroup(world: World) {
+  const machines = world.places.map(() => newMachine(serialWork(world)));
+  return world.ledGroup({ machines, sessions: {} });
+}
+
+/** Starts a group for each work on host 1. */
+async function startGroups(world: World, works: Work[]): Promise<TestGroup[]> {
+  const members = [];
+  const tuning = { quiesceTicks: 20, stallTicks: 0 };
+  for (const [at, work] of works.entries()) {
+    const options = { group: at + 1, members: [memberAt(1)], tuning };
+    members.push(await world.member(1, newMachine(work), options));
+  }
+  await world.advance(3_000);
+  return members;
+}
+
+async function scatter(world: World): Promise<() => TestGroup> {
+  const members = await startGroups(world, Array(200).fill(serialWork(world)));
+  return () => present(members[Math.floor(200 * world.clock.random())]);
+}
+
+async function namedCaller(world: World, role: string): Promise<Caller> {
+  const newWorker = defineMachine({
+    state: {},
+    commands: { work: { run: () => world.clock.skip(COST_MS) } },
+  });
+  const members = [1, 2, 3].map(memberAt);
+  const all = await world.value(
+    Promise.all(members.map(({ id }) =>
+      world.place(id).host.startGroup({
+        group: 1,
+        id,
+        members,
+        machine: newWorker(),
+      })
+    )),
+  );
+  await world.value(Promise.all(all.map(({ ready }) => ready)));
+  const member = present(all.find((it) => it.status().role === role));
+  return (options) => member.commands.work(undefined, options);
+}
+
+const PATHS: Record<string, (world: World) => Promise<Caller>> = {
+  "proposals": async (world) => {
+    const { leader } = await startGroup(world);
+    return (options) => leader.propose("a", options);
+  },
+  "forwarded proposals": async (world) => {
+    const { follower } = await startGroup(world);
+    return (options) => follower.propose("a", options);
+  },
+  "commands of a session": async (world) => {
+    const session = (await startGroup(world)).follower.session();
+    return (options) => session.propose("a", options);
+  },
+  "reads": async (world) => {
+    const { leader } = await startGroup(world);
+    return (options) => leader.read(null, options);
+  },
+  "named calls": (world) => namedCaller(world, "leader"),
+  "forwarded named calls": (world) => namedCaller(world, "follower"),
+  "scattered writes": async (world) => {
+    const pick = await scatter(world);
+    return (options) => pick().propose("a", options);
+  },
+  "scattered reads": async (world) => {
+    const pick = await scatter(world);
+    return (options) => pick().read(null, options);
+  },
+};
+
+function withSeed(seed: number, test: (world: World) => Promise<void>) {
+  return withWorld(3, async (world) => {
+    world.clock.random = seededRandom(seed);
+    // The leader ends a batch by this clock, so it must see the handlers' cost.
+    const { now } = performance;
+    performance.now = () => world.clock.now();
+    await test(world).finally(() => performance.now = now);
+  });
+}
+
+/** Offers calls at a multiple of the capacity. */
+function load(
+  world: World,
+  factor: number,
+  seconds: number,
+  call: () => Promise<unknown>,
+) {
+  const durationMs = 1_000 * seconds;
+  return run(
+    world,
+    offer(world, { call, costMs: COST_MS, durationMs, factor }),
+  );
+}
+
+describe("Callers that abort do not defeat load shedding", () => {
+  for (const [seed, [path, start]] of Object.entries(PATHS).entries()) {
+    it(`for ${path}`, () =>
+      withSeed(seed, async (world) => {
+        const caller = await start(world);
+        const patienceMs = 1_500 + drawFrom(seed)(1_000);
+        const call = () => caller({ signal: abortAfter(world, patienceMs) });
+        const tally = await load(world, 2, 25, call);
+        assert(tally.goodput > 0.7, JSON.stringify(tally));
+        const { failed, refused } = await load(world, 0.7, 10, call);
+        assertEquals([failed, refused], [0, 0]);
+      }));
+  }
+
+  it("for a remote client, whose aborted calls keep waiting on the member", () =>
+    withSeed(1, async (world) => {
+      const { leader } = await startGroup(world);
+      const client = createDurableClient({
+        timeoutMs: 10_000,
+        clock: world.clock,
+        addresses: ["a"],
+        names: undefined,
+        maxInputBytes: 100,
+        send: (_, call) => serveCall(leader, decodeOwnCbor(call) as Call),
+      });
+      const call = () =>
+        client.propose("a", { signal: abortAfter(world, 2_000) });
+      await load(world, 2, 25, call);
+      // The queue holds at most half of the client's timeout.
+      await run(world, delay(world, 3_000));
+      const { failed, refused } = await load(world, 0.7, 10, call);
+      assertEquals([failed, refused], [0, 0]);
+    }));
+});
+
+describe("A host with many groups", () => {
+  for (const factor of [1.3, 4]) {
+    it(`serves at its capacity under ${factor} times as many writes`, () =>
+      withSeed(1, async (world) => {
+        const pick = await scatter(world);
+        const tally = await load(world, factor, 60, () => pick().propose("a"));
+        assert(tally.goodput > 0.9, JSON.stringify(tally));
+      }));
+  }
+
+  it("refuses nothing if its groups are slow, but do not wait for each other", () =>
+    withSeed(1, async (world) => {
+      const wait = (ms: number) =>
+        delay(world, ms * (0.9 + 0.2 * world.clock.random()));
+      const works = [() => wait(0), ...Array(100).fill(() => wait(6_000))];
+      const [quick, ...slow] = await startGroups(world, works);
+      const loop = async (member: TestGroup) => {
+        for (let count = 0; count < 5; count++) await member.propose("a");
+      };
+      const loops = Promise.all(slow.map(loop));
+      const call = () => present(quick).propose("a", { timeoutMs: 2_000 });
+      const { failed, refused } = await load(world, 0.02, 30, call);
+      assertEquals([failed, refused], [0, 0]);
+      await run(world, loops);
+    }));
+});
+
+describe("Aborts cause no refusal", () => {
+  for (const path of ["forwarded proposals", "reads", "scattered writes"]) {
+    it(`of ${path} below the capacity`, () =>
+      withSeed(1, async (world) => {
+        const caller = await present(PATHS[path])(world);
+        const draw = drawFrom(1);
+        const call = () => caller({ signal: abortAfter(world, draw(COST_MS)) });
+        const { failed, refused } = await load(world, 0.8, 30, call);
+        assert(failed > 400);
+        assertEquals(refused, 0);
+      }));
+  }
+
+  it("of calls without a signal, while their own timeout suffices", () =>
+    withSeed(1, async (world) => {
+      const { leader } = await startGroup(world);
+      const impatient = offer(world, {
+        call: () => leader.propose("a", { signal: abortAfter(world, 1_000) }),
+        costMs: COST_MS,
+        durationMs: 15_000,
+        factor: 2,
+      });
+      const { failed, refused } = await load(
+        world,
+        0.2,
+        15,
+        () => leader.propose("a"),
+      );
+      assertEquals([failed, refused], [0, 0]);
+      assert((await run(world, impatient)).refused > 0);
+    }));
+});
