@@ -45,7 +45,7 @@ import {
 } from "../list/entries.ts";
 import type { LocalGroups } from "../reconcile/local_groups.ts";
 import type { CatalogChangeOptions } from "../types.ts";
-import { ChangeSlots, type QueuedCall } from "./change_slots.ts";
+import { ChangeQueue, type QueuedCall } from "./change_queue.ts";
 
 /** Asks a host for the latest list revision that it has reconciled for a name. */
 export const FOLLOWED = "balsa.catalog.followed";
@@ -70,7 +70,7 @@ export interface CatalogWait extends QueuedCall {
 
 export class CallSteps {
   readonly groups: LocalGroups;
-  readonly slots: ChangeSlots;
+  readonly queue: ChangeQueue;
   readonly #host: LocalHost;
   readonly #session: Session<KvCommand, KvResult>;
   readonly #timeoutMs: number;
@@ -79,7 +79,8 @@ export class CallSteps {
   constructor(groups: LocalGroups, timeoutMs: number) {
     const { catalog, host } = groups.options;
     this.groups = groups;
-    this.slots = new ChangeSlots(host.clock, this.#untilSettled.bind(this));
+    const countHosts = () => catalog.status().members.length;
+    this.queue = new ChangeQueue(host.clock, countHosts);
     this.#host = host;
     this.#session = catalog.session();
     this.#timeoutMs = timeoutMs;
@@ -208,16 +209,6 @@ export class CallSteps {
   /** Proposes a change. Its errors name the call. */
   transact(change: KvCommand, wait: CatalogWait): Promise<Commit> {
     return runStep(wait, this.#propose(change, wait));
-  }
-
-  async #untilSettled(name: string, deadline: number): Promise<void> {
-    const { ended: signal, list } = this.groups;
-    const wait = { action: `Cannot change "${name}"`, deadline, signal };
-    await this.catchUp(wait);
-    await this.until(wait, () => {
-      const { stage = "active" } = list.all.get(name) ?? {};
-      return stage === "active" ? null : `it is ${stage}`;
-    });
   }
 
   /** The cast is safe, because every change to the list is a transaction. */

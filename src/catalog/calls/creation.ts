@@ -88,7 +88,7 @@ export function checkReservedName({ action }: CatalogWait, name: string): void {
 }
 
 /**
- * Runs `claim` once the name is vacant and a slot is free, and then waits until
+ * Runs `claim` once the name is vacant and the queue has room, and then waits until
  * the hosts run the group.
  *
  * @param claim Returns a revision at which the name was taken for this call.
@@ -109,7 +109,7 @@ export async function takeName(
   const create = async () =>
     await untilRunning(steps, findAsOf(list, name, await claim()), after);
   const member = isRestore || !list.all.has(name)
-    ? await steps.slots.run(name, wait, create)
+    ? await steps.queue.run(name, wait, create, { isRestore })
     : await create();
   const { revision } = list.all.get(name) ?? {};
   if (member === undefined || revision === undefined) {

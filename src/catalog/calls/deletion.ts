@@ -52,7 +52,7 @@ export async function deleteGroup(
     return begun.succeeded ? "deleted" : ending ? "joined" : "missing";
   };
   const isNew = entry !== undefined && !isEnding(entry);
-  const result = await (isNew ? steps.slots.run(name, wait, remove) : remove());
+  const result = await (isNew ? steps.queue.run(name, wait, remove) : remove());
   if (result === "missing") return false;
   await steps.untilFollowed(name, list.revision, wait);
   return result === "deleted";

@@ -1,15 +1,11 @@
 /** Tests that every admitted change finishes, and that the rest is refused. */
 import { assert, assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
-import { MemoryNetwork } from "@balsa/raft/testing";
-import {
-  ChangeSlots,
-  MAX_CHANGES,
-} from "../../../src/catalog/calls/change_slots.ts";
+import { ChangeQueue } from "../../../src/catalog/calls/change_queue.ts";
 import { systemClock } from "../../../src/util/clock.ts";
 import { withHosts } from "../../support/catalog/hosts.ts";
 import { withVirtualTime } from "../../support/host/virtual_time.ts";
-import { sleep, until } from "../../support/waiting.ts";
+import { sleep } from "../../support/waiting.ts";
 
 const REFUSED = "overloaded notAppended";
 
@@ -31,62 +27,23 @@ async function storm(
   return runs;
 }
 
-function totals(runs: readonly [string, number][]): Record<string, number> {
-  const counts: Record<string, number> = { ok: 0, [REFUSED]: 0 };
-  for (const [result, count] of runs) {
-    counts[result] = (counts[result] ?? 0) + count;
-  }
-  return counts;
-}
-
 describe("a storm of calls to a catalog", () => {
   const wait = { timeoutMs: 10_000 };
 
-  it("is served as far as its timeout allows, and leaves nothing behind", () =>
+  it("is refused at once where it exceeds the timeout, and leaves nothing behind", () =>
     withHosts(1, async (hosts) => {
       const { catalog, host } = await hosts.start(1);
       const create = (name: string) =>
-        catalog.create(name, { timeoutMs: 500, ifMissing: true });
+        catalog.create(name, { ...wait, ifMissing: true });
       await catalog.ready;
-      const runs = await storm(600, create);
-      const count = catalog.list().length;
-      assertEquals(totals(runs), { ok: count, [REFUSED]: 600 - count });
-      assert(count > 2 * MAX_CHANGES, `${count}`);
+      assertEquals(await storm(600, create), [[REFUSED, 536], ["ok", 64]]);
       // Existing groups do not count.
-      assertEquals(await storm(count, create), [["ok", count]]);
-      const remove = (name: string) => catalog.delete(name, wait);
-      assertEquals(await storm(count, remove), [["ok", count]]);
-      assertEquals([catalog.list().length, host.groups().length], [0, 1]);
-    }));
-
-  it("is served in full if it only waits for distant hosts", () =>
-    withHosts(3, async (hosts) => {
-      const schedule = (deliver: () => void) => void setTimeout(deliver, 150);
-      Object.assign(hosts, { network: new MemoryNetwork({ schedule }) });
-      const host = { tuning: { tickMs: 100 } };
-      const [{ catalog }] = await hosts.startAll(() => ({ host }));
-      await catalog.create("first");
-      const create = (name: string) => catalog.create(name, wait);
-      assertEquals(await storm(96, create), [["ok", 96]]);
-    }));
-
-  it("cannot pile up work by giving up", () =>
-    withHosts(1, async (hosts) => {
-      const { catalog } = await hosts.start(1);
-      await catalog.ready;
-      for (let round = 0; round < 10; round++) {
-        const signal = AbortSignal.timeout(5);
-        await storm(
-          50,
-          (name) => catalog.create(`${round} ${name}`, { signal }),
-        );
-        const begun = catalog.list().filter(({ name }) => !catalog.get(name));
-        assert(begun.length <= MAX_CHANGES, `${begun.length}`);
-      }
-      await until(() => catalog.list().every(({ name }) => catalog.get(name)));
-      const create = (name: string) =>
-        catalog.create(name, { timeoutMs: 2_000 });
-      assertEquals(await storm(50, create), [["ok", 50]]);
+      assertEquals(await storm(70, create), [["ok", 70]]);
+      assertEquals(await storm(70, (name) => catalog.delete(name, wait)), [[
+        REFUSED,
+        6,
+      ], ["ok", 64]]);
+      assertEquals([catalog.list().length, host.groups().length], [6, 7]);
     }));
 
   it("is admitted if all calls are for one name", () =>
@@ -99,10 +56,10 @@ describe("a storm of calls to a catalog", () => {
     }));
 });
 
-describe("ChangeSlots", () => {
-  function newHost() {
+describe("ChangeQueue", () => {
+  function newHost(hostCount: number) {
     const clock = systemClock();
-    const slots = new ChangeSlots(clock, () => Promise.resolve());
+    const queue = new ChangeQueue(clock, () => hostCount);
     return async (
       name: string,
       timeoutMs: number,
@@ -110,13 +67,42 @@ describe("ChangeSlots", () => {
       signal?: AbortSignal,
     ) => {
       const deadline = clock.now() + timeoutMs;
-      await slots.run(name, { action: "Cannot", deadline, signal }, change);
+      await queue.run(name, { action: "Cannot", deadline, signal }, change);
       assert(clock.now() <= deadline);
     };
   }
 
   for (const hostCount of [1, 3, 5, 7]) {
-    for (const perSecond of [25, 40, 100]) {
+    for (const timeoutMs of [5_000, 10_000, 17_000]) {
+      it(`admits what ${hostCount} hosts finish in ${timeoutMs} ms at 25 changes a second`, () =>
+        withVirtualTime(async () => {
+          let last: Promise<unknown> = Promise.resolve();
+          const change = () => last = last.then(() => sleep(40));
+          const ends = await Promise.all(
+            Array.from({ length: hostCount }, async () => {
+              const run = newHost(hostCount);
+              const runs = await storm(
+                150,
+                (name) => run(name, timeoutMs, change),
+              );
+              assertEquals(runs[0]?.[0], REFUSED);
+              return runs.slice(1);
+            }),
+          );
+          const counts: Record<string, number> = { ok: 0, [REFUSED]: 0 };
+          for (const [result, count] of ends.flat()) {
+            counts[result] = (counts[result] ?? 0) + count;
+          }
+          const { ok = 0, [REFUSED]: refused = 0, ...others } = counts;
+          assertEquals(others, {});
+          // The safety margin may cost the last few calls in the queue.
+          assert(refused <= ok / 8, `${refused}`);
+        }));
+    }
+  }
+
+  for (const hostCount of [1, 3, 5]) {
+    for (const perSecond of [8, 15, 100]) {
       it(`finishes what it begins if ${hostCount} hosts share ${perSecond} changes a second`, () =>
         withVirtualTime(async () => {
           // All changes progress together, so too many would all be late.
@@ -126,41 +112,65 @@ describe("ChangeSlots", () => {
               await (last = last.then(() => sleep(200 / perSecond)));
             }
           };
-          const runs = await Promise.all(
-            Array.from({ length: hostCount }, () => {
-              const run = newHost();
-              return storm(200, (name) => run(name, 10_000, change));
-            }),
-          );
-          const { ok = 0, [REFUSED]: _, ...others } = totals(runs.flat());
-          assertEquals(others, {});
-          assert(ok >= Math.min(200 * hostCount, 5 * perSecond), `${ok}`);
+          let finished = 0;
+          await Promise.all(Array.from({ length: hostCount }, async () => {
+            const run = newHost(hostCount);
+            const runs = await storm(200, (name) => run(name, 5_000, change));
+            for (const [result, count] of runs) {
+              if (result === "ok") finished += count;
+              else assertEquals(result, REFUSED);
+            }
+          }));
+          // Caution must not waste most of the capacity.
+          assert(finished >= Math.min(32, 2 * perSecond), `${finished}`);
         }));
     }
   }
 
   it("refuses no short call because of many slow restores", () =>
     withVirtualTime(async () => {
-      const run = newHost();
+      const clock = systemClock();
+      const queue = new ChangeQueue(clock, () => 3);
+      const run = (name: string, ms: number, isRestore: boolean) => {
+        const deadline = clock.now() + (isRestore ? 60_000 : 1_000);
+        const call = { action: name, deadline, signal: undefined };
+        return queue.run(name, call, () => sleep(ms), { isRestore });
+      };
       const restores = [..."abcdefghijkl"]
-        .map((name, at) => run(name, 60_000, () => sleep(1_500 + 500 * at)));
+        .map((name, at) => run(name, 1_500 + 500 * at, true));
       for (let n = 0; n < 8; n++) {
         await Promise.all([
-          run("x", 1_000, () => sleep(50)),
-          run("y", 1_000, () => sleep(50)),
+          run("x", 50, false),
+          run("y", 50, false),
           sleep(900),
         ]);
       }
       await Promise.all(restores);
     }));
 
-  it("refuses nothing of a stream that only waits for the network", () =>
+  it("forgets one slow change, although restores keep running", () =>
     withVirtualTime(async () => {
-      const run = newHost();
+      const clock = systemClock();
+      const queue = new ChangeQueue(clock, () => 3);
+      const run = (name: string, ms: number, isRestore = false) => {
+        const deadline = clock.now() + 2 * ms;
+        const call = { action: name, deadline, signal: undefined };
+        return queue.run(name, call, () => sleep(ms), { isRestore });
+      };
+      const restores = [..."abcdefghij"].map((name) => run(name, 9_000, true));
+      await run("slow", 2_500);
+      await run("short", 100);
+      await Promise.all(restores);
+    }));
+
+  it("stops refusing a steady stream that only waits for the network", () =>
+    withVirtualTime(async () => {
+      const run = newHost(3);
       const runs = await storm(12, async (caller) => {
         await sleep(100 * Number(caller));
         for (let n = 0; n < 30; n++) {
-          await run(`${caller} ${n}`, 3_000, () => sleep(1_700));
+          await run(`${caller} ${n}`, 3_000, () => sleep(1_700))
+            .catch((error) => assert(n < 15, error));
         }
       });
       assertEquals(runs, [["ok", 12]]);
@@ -168,7 +178,7 @@ describe("ChangeSlots", () => {
 
   it("refuses no short call because of a few slow changes", () =>
     withVirtualTime(async () => {
-      const run = newHost();
+      const run = newHost(3);
       const restores = storm(4, async (name) => {
         for (let n = 0; n < 3; n++) {
           await run(name, 60_000, () => sleep(6_000 + 500 * Number(name)));
@@ -183,7 +193,7 @@ describe("ChangeSlots", () => {
 
   it("refuses nothing of a steady stream", () =>
     withVirtualTime(async () => {
-      const run = newHost();
+      const run = newHost(3);
       const runs = await storm(64, async (caller) => {
         for (let n = 0; n < 10; n++) {
           await run(`${caller} ${n}`, 10_000, () => sleep(2_000));
@@ -194,7 +204,7 @@ describe("ChangeSlots", () => {
 
   it("begins no change too late or after an abort, and outlasts stuck ones", () =>
     withVirtualTime(async () => {
-      const run = newHost();
+      const run = newHost(3);
       const stuck = storm(
         32,
         (name) => run(`stuck ${name}`, 60_000, () => sleep(50_000)),
