@@ -245,7 +245,8 @@ export class Reads<Q, A> {
     this.#term = core.term;
     this.#leader = core.leader;
     this.#requestedCommit = 0;
-    const reads = this.#rounds.flatMap((round) => round.reads);
+    const reads = this.#rounds.flatMap((round) => round.reads)
+      .filter((read) => !read.isSettled);
     this.#rounds = [];
     if (reads.length > 0) this.#queue = [...reads, ...this.#queue];
   }
