@@ -397,8 +397,8 @@ const QUIESCING: readonly Mutant[] = [
       "a follower fails the health check while it applies the write that quiesced it",
     tests: ["tests/integration/host/crowded_host_test.ts"],
     patches: [{
-      find: `!quiesced || appliedIndex < commitIndex`,
-      replace: `!quiesced`,
+      find: `return core.quiesced && core.appliedIndex >= core.commitIndex;`,
+      replace: `return core.quiesced;`,
     }],
   },
   {
