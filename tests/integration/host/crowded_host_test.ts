@@ -450,12 +450,27 @@ describe("a write to a quiesced group on a crowded host", () => {
       assertEquals(world.clock.now(), now);
     }));
 
-  it("is followed by a new leader if it removes the old one", () =>
-    withQuietGroup(async ({ leader, members, world }) => {
+  it("quiesces no follower if it removes the leader", () =>
+    withQuietGroup(async ({ follower, leader, members, world }) => {
+      const { clock, network } = world;
+      // The leader quiesces again before the forwarded change arrives.
+      network.drop = (frame) => {
+        const isSlow = frame.envelopes.some(({ message }) =>
+          message.type === "propose"
+        );
+        if (isSlow) clock.setTimer(() => network.deliverFrame(frame), 300);
+        return isSlow;
+      };
       await world.value(
-        leader.changeMembership({ remove: [leader.id] }),
+        follower.changeMembership({ remove: [leader.id] }, { forward: true }),
       );
       await world.advance(3_000);
+      const appends = network.sent.flatMap(({ envelopes }) => envelopes)
+        .flatMap(({ message }) =>
+          message.type === "appendEntries" ? [message] : []
+        );
+      assert(appends.some(({ sentAt }) => sentAt !== undefined));
+      assert(!appends.some(({ quiesce }) => quiesce));
       const others = members.filter((it) => it !== leader);
       assert(others.some((it) => it.status().role === "leader"));
     }));

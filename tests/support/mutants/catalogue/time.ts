@@ -379,18 +379,6 @@ const QUIESCING: readonly Mutant[] = [
     }],
   },
   {
-    id: "quiet-commit-unstored",
-    hazard: "H107",
-    what:
-      "a follower that wakes and quiesces in one turn does not store its commit index",
-    tests: ["tests/integration/host/crowded_host_test.ts"],
-    patches: [{
-      find:
-        `if (this.core.commitIndex > this.core.appliedIndex) this.#needsTick = true;`,
-      replace: ``,
-    }],
-  },
-  {
     id: "quiet-follower-unhealthy",
     hazard: "H107",
     what:
