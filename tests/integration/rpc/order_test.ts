@@ -2,6 +2,7 @@
 import { describe } from "node:test";
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { Hono } from "hono";
+import { RaftError } from "../../../src/contracts/errors.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
 import { seededRandom } from "../../../src/util/random.ts";
 import { scaled } from "../../support/effort.ts";
@@ -299,6 +300,27 @@ describe("The commands of a request that has failed", () => {
     },
     DEFAULTS,
   );
+
+  test("stay together if only another identity's have run", async (world) => {
+    let attempt = 0;
+    const { member } = world;
+    const commandsOnce = member.commandsOnce.bind(member);
+    member.commandsOnce = (calls, options) =>
+      attempt <= 2 && calls.some((call) => call?.caller === "ada")
+        ? Promise.reject(new RaftError("noLeader", "Cannot propose"))
+        : commandsOnce(calls, options);
+    const rpc = rpcApp(member, {
+      ...OPTIONS,
+      authorize({ input }) {
+        if (input === 10 && ++attempt === 2) throw new Error("It is down");
+        return input === 0 ? "clerk" : "ada";
+      },
+    });
+    world.apps[0] = new Hono().route("/rpc", rpc);
+    const { add } = world.sharing({}, URLS.slice(0, 1)).commands;
+    await add(0);
+    assertEquals(await Promise.all([add(0), add(1), add(10)]), [0, 1, 11]);
+  }, DEFAULTS);
 
   test("keep their own errors from an earlier attempt", async (world) => {
     world.members.forEach((member, at) => {
