@@ -96,6 +96,7 @@ export {
   toSortKey,
   toSortRange,
 } from "../../src/machines/kv/key_order.ts";
+export { RangeIndex } from "../../src/machines/kv/range_index.ts";
 export { scheduler } from "../../src/util/scheduler.ts";
 
 // Messages

@@ -12,6 +12,7 @@ import {
 } from "@balsa/raft/machines/kv";
 import {
   contains,
+  RangeIndex,
   type SortRange,
   toSortKey,
   toSortRange,
@@ -28,7 +29,6 @@ import {
   Turns,
 } from "./service.ts";
 import { type EtcdStore, keyValue } from "./store.ts";
-import { WatchIndex } from "./watch_index.ts";
 
 /** Smallest lag, in revisions, that triggers an early progress notification. */
 const MIN_PROGRESS_REVISIONS = 100;
@@ -67,7 +67,6 @@ interface Batch {
 type SortedChange = readonly [sortKey: string, change: KvChange];
 
 interface Watch {
-  readonly stream: WatchStream;
   readonly id: WatchId;
   /** Approximate memory that the watch needs without its events. */
   readonly size: number;
@@ -109,7 +108,8 @@ export class Watches implements KvWatcher {
   bytes = 0;
   /** Each change up to this revision has woken the streams that watch its key. */
   last = 0;
-  readonly index: WatchIndex<Watch> = new WatchIndex();
+  /** The stream of each watch. */
+  readonly index: RangeIndex<WatchStream> = new RangeIndex();
   readonly #streams = new Set<WatchStream>();
   #following: AbortController | undefined;
 
@@ -167,13 +167,10 @@ export class Watches implements KvWatcher {
     let checks = 0;
     for (const { changes } of revisions) {
       for (const change of changes) {
-        const sortKey = toSortKey(changedKey(change));
-        const near = this.index.findNear(sortKey);
-        checks += 1 + near.length;
+        const found = this.index.find(toSortKey(changedKey(change)));
+        checks += 1 + found.length;
         if (checks > CHECKS_PER_TURN) return this.#streams;
-        for (const { range, stream } of near) {
-          if (contains(range, sortKey)) streams.add(stream);
-        }
+        for (const stream of found) streams.add(stream);
       }
     }
     return streams;
@@ -194,7 +191,9 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   readonly #client: Client<WatchResponse>;
   readonly #turns: Turns;
   readonly #watches = new Map<WatchId, Watch>();
-  readonly #index = new WatchIndex<Watch>();
+  readonly #index = new RangeIndex<Watch>();
+  /** The functions that remove each watch from the two indexes. */
+  readonly #removers = new Map<WatchId, readonly (() => void)[]>();
   /** Approximate size of the events of all watches. */
   #pendingBytes = 0;
   #nextId = 0;
@@ -296,8 +295,10 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   #insert(watch: Watch): void {
     if (this.#isClosed) return;
     this.#watches.set(watch.id, watch);
-    this.#index.add(watch);
-    this.#all.index.add(watch);
+    this.#removers.set(watch.id, [
+      this.#index.add(watch.range, watch),
+      this.#all.index.add(watch.range, this),
+    ]);
     this.#all.count += 1;
     this.#all.bytes += watch.size;
   }
@@ -306,8 +307,8 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   #remove(id: WatchId): boolean {
     const watch = this.#watches.get(id);
     if (watch === undefined) return false;
-    this.#index.delete(watch);
-    this.#all.index.delete(watch);
+    for (const remove of this.#removers.get(id) ?? []) remove();
+    this.#removers.delete(id);
     this.#all.count -= 1;
     this.#all.bytes -= watch.size;
     return this.#watches.delete(id);
@@ -378,7 +379,6 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
     // Copy the fields, because keeping the request could pin a large buffer.
     const { fragment, prevKv, progressNotify } = request;
     const watch: Watch = {
-      stream: this,
       id,
       size: WATCH_BYTES + 2 * (key.length + rangeEnd.length),
       range: toSortRange(range),
@@ -454,11 +454,9 @@ class WatchStream implements Receiver<Message<"WatchRequest">>, KvWatcher {
   async #findWatches(changes: readonly SortedChange[]): Promise<Set<Watch>> {
     const watches = new Set<Watch>();
     for (const [sortKey] of changes) {
-      const near = this.#index.findNear(sortKey);
-      for (const watch of near) {
-        if (contains(watch.range, sortKey)) watches.add(watch);
-      }
-      await this.#turns.take(1 + near.length);
+      const found = this.#index.find(sortKey);
+      for (const watch of found) watches.add(watch);
+      await this.#turns.take(1 + found.length);
       if (watches.size === this.#watches.size) break;
     }
     return watches;

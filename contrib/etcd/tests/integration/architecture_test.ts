@@ -26,14 +26,15 @@ const ORDER: readonly string[] = [
 const PRIVATE_NAMES = `
   ADDRESS AccessTokens ByteBuffer CREDENTIAL_FILES CallHandler CliExitCode
   CommandIo ConnectionLimits Connections ERROR EXIT ExitError FlagSpec Headers
-  HostPort Http2Call Http2Connection PATH PeerTrust Program ReloadedFiles
-  SOCKET_OPTIONS STALLED_MS Slab SortRange Throttle TlsProblem allowKeepAlive
-  checkTlsCredentials clip contains createHttpServer decodeText describeSlip
-  dropExpired encodeHeaders exitCodeOf formatCommandLine formatHostPort
-  hasAccess hasWildcardHost hashBytes hashText httpsOptions isExposed
-  isHealthCheck isWebSocketUrl onStopRequest openProcessIo parseCertificates
-  parseHostPort parseTime prepareProcess resolveDataPath runListener runProgram
-  scheduler toSortKey toSortRange trustOptions usage variableName
+  HostPort Http2Call Http2Connection PATH PeerTrust Program RangeIndex
+  ReloadedFiles SOCKET_OPTIONS STALLED_MS Slab SortRange Throttle TlsProblem
+  allowKeepAlive checkTlsCredentials clip contains createHttpServer decodeText
+  describeSlip dropExpired encodeHeaders exitCodeOf formatCommandLine
+  formatHostPort hasAccess hasWildcardHost hashBytes hashText httpsOptions
+  isExposed isHealthCheck isWebSocketUrl onStopRequest openProcessIo
+  parseCertificates parseHostPort parseTime prepareProcess resolveDataPath
+  runListener runProgram scheduler toSortKey toSortRange trustOptions usage
+  variableName
 `.trim().split(/\s+/);
 
 function isSource(path: string): boolean {
