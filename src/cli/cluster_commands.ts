@@ -14,7 +14,6 @@ import {
 } from "../util/group_selector.ts";
 import { parseOrNull } from "../util/parse_json.ts";
 import { formatCommand } from "../util/quote_words.ts";
-import { isInstance } from "../util/realm.ts";
 import { sleep } from "../util/timers.ts";
 import {
   changedSchema,
@@ -24,12 +23,9 @@ import {
   groupsSchema,
   leaderSchema,
   membersSchema,
-  purgedSchema,
-  type PurgeStep,
   snapshotSchema,
   statusSchema,
 } from "../admin/schemas.ts";
-import { inParallel } from "../util/tasks.ts";
 import { type Describe, formatter, type Invocation } from "./command.ts";
 import { type CliExitCode, EXIT, ExitError, usage } from "./exit.ts";
 import { isId } from "./forms.ts";
@@ -41,12 +37,6 @@ import { repeatFlags } from "./suggestions.ts";
 const POLL_MS = 250;
 /** Timeout of one readiness request. */
 const RESPONSE_MS = 2_000;
-/**
- * Timeout of the purge of one group. It is longer than the server's timeout.
- */
-const PURGE_MS = 290_000;
-/** Number of groups to purge at a time. */
-const PARALLEL_PURGES = 32;
 /** Number of groups in each line of the summary of `groups`. */
 const TOP_GROUPS = 3;
 
@@ -489,74 +479,6 @@ const snapshot = formatter(
   ({ bytes, index }) =>
     `stored a snapshot of ${formatBytes(bytes)}, up to entry ${index}`,
 );
-
-/** `purge` */
-export async function purge(call: Invocation): Promise<CliExitCode> {
-  const { io, servers } = call;
-  const purged: {
-    group: number;
-    selector: string;
-    members: readonly number[];
-  }[] = [];
-  const send = (path: string, step?: PurgeStep) =>
-    servers.read(`${path}/purge`, purgedSchema, {
-      ...jsonPost({ step }),
-      timeoutMs: PURGE_MS,
-    });
-  /** Returns the result if the group's purge is complete. */
-  const run = (path: string, step: PurgeStep) =>
-    send(path, step).then(
-      (result) => step === "finish" ? result : undefined,
-      (error) => {
-        // A member of an earlier release knows no steps.
-        const isRefused = isInstance(error, ResponseError) &&
-          error.status === 400;
-        if (!isRefused) throw error;
-        return send(path);
-      },
-    );
-  const prepared: { group: number; selector: string }[] = [];
-  const purgeAll = async () => {
-    // Prepare the first group before listing the groups. It may be a catalog, and
-    // this brings the member's list up to date.
-    const first = await run("", "prepare");
-    const { groups } = await servers.read("/groups", groupsSchema);
-    const failures: unknown[] = [];
-    /** Starts no further group after a failure. */
-    const runAll = (all: typeof prepared, step: PurgeStep) => {
-      const { length } = failures;
-      return inParallel(all, PARALLEL_PURGES, async ({ group, selector }) => {
-        if (failures.length > length) return;
-        try {
-          const result = step === "prepare" && group === groups[0]?.group
-            ? first
-            : await run(`/groups/${encodeURIComponent(selector)}`, step);
-          if (result === undefined) prepared.push({ group, selector });
-          else purged.push({ group, selector, ...result });
-        } catch (error) {
-          failures.push(error);
-        }
-      });
-    };
-    // Prepare all groups first, so that each host rewrites its storage once.
-    await runAll(groups, "prepare");
-    // A member that rewrites its storage may not respond to probes.
-    servers.pin();
-    // One group that is stuck must not keep the others from being erased.
-    await runAll(prepared, "finish");
-    if (failures.length > 0) throw failures[0];
-  };
-  const describe = () =>
-    `prepared ${prepared.length} groups, purged ${purged.length}`;
-  await showProgress(io, describe, purgeAll());
-  call.print(
-    { groups: purged.sort((a, b) => a.group - b.group) },
-    purged.map(({ members, selector }) =>
-      `purged ${nameGroup(selector)} on members ${members.join(", ")}`
-    ),
-  );
-  return EXIT.ok;
-}
 
 /** `clear-client` */
 export async function clearClient(call: Invocation): Promise<CliExitCode> {

@@ -19,7 +19,6 @@ import {
   formatMembers,
   formatStatus,
   moveMembers,
-  purge,
   showEvents,
   showMetrics,
   takeSnapshot,
@@ -35,6 +34,7 @@ import {
   showData,
   showTimers,
 } from "./data_commands.ts";
+import { purge } from "./purge_command.ts";
 import { planRestart } from "./restart_plan.ts";
 import type { ToolName } from "./tool_commands.ts";
 

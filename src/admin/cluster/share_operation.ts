@@ -12,6 +12,12 @@ import { describeFailure, HttpError, unavailable } from "../http_error.ts";
 import { errorSchema } from "../schemas.ts";
 import { isInstance } from "../../util/realm.ts";
 
+/**
+ * Added to the timeout of a remote call, so that the remote error, which has
+ * the reason, arrives before the local timeout.
+ */
+export const MARGIN_MS = 1_000;
+
 /** The member that runs an operation, and how long the caller waits. */
 export interface Target {
   readonly group: number;

@@ -28,6 +28,7 @@ import {
   streams,
 } from "../http/route.ts";
 import { describeMember, type Operations } from "../cluster/operations.ts";
+import type { Purges } from "../cluster/purges.ts";
 import type { AdminSettings } from "../options.ts";
 import type { BodyReader } from "../../http/body_reader.ts";
 import { accessOf, isHealthy } from "../../host/access.ts";
@@ -61,6 +62,7 @@ export interface Parts {
   readonly view: HostView;
   readonly guard: Guard;
   readonly operations: Operations;
+  readonly purges: Purges;
   readonly settings: AdminSettings;
   readonly survey: GroupSurvey;
 }
@@ -211,7 +213,7 @@ function addPurgeRoute(app: OpenAPIHono, parts: Parts): void {
   }, async (c) => {
     const { step } = c.req.valid("json");
     const group = resolveGroup(c, parts.view);
-    const members = await parts.operations.purge(group, step);
+    const members = await parts.purges.run(group, step);
     return c.json({ members }, 200);
   });
 }

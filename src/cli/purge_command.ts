@@ -1,0 +1,96 @@
+/**
+ * The command `purge`. It prepares all groups before it finishes any, so that
+ * each host rewrites its storage once.
+ *
+ * @module
+ */
+import {
+  groupsSchema,
+  purgedSchema,
+  type PurgeStep,
+} from "../admin/schemas.ts";
+import { nameGroup } from "../util/group_selector.ts";
+import { isInstance } from "../util/realm.ts";
+import { inParallel } from "../util/tasks.ts";
+import type { Invocation } from "./command.ts";
+import { type CliExitCode, EXIT } from "./exit.ts";
+import { showProgress } from "./output.ts";
+import { jsonPost, ResponseError } from "./servers.ts";
+
+/** Timeout of one request. It is longer than the server's timeout. */
+const PURGE_MS = 290_000;
+/** Number of groups to purge at a time. */
+const PARALLEL_PURGES = 32;
+
+interface Group {
+  readonly group: number;
+  readonly selector: string;
+}
+
+/** `purge` */
+export async function purge(call: Invocation): Promise<CliExitCode> {
+  const { io, servers } = call;
+  const prepared: Group[] = [];
+  const purged: (Group & { readonly members: readonly number[] })[] = [];
+  const purgeAll = async () => {
+    // Prepare the first group before listing the groups. It may be a catalog, and
+    // this brings the member's list up to date.
+    const first = await runStep(call, "", "prepare");
+    const { groups } = await servers.read("/groups", groupsSchema);
+    /** Returns the errors. Starts no further group after the first one. */
+    const runAll = async (all: readonly Group[], step: PurgeStep) => {
+      const errors: unknown[] = [];
+      await inParallel(all, PARALLEL_PURGES, async ({ group, selector }) => {
+        if (errors.length > 0) return;
+        const path = `/groups/${encodeURIComponent(selector)}`;
+        try {
+          const members = step === "prepare" && group === groups[0]?.group
+            ? first
+            : await runStep(call, path, step);
+          if (members === undefined) prepared.push({ group, selector });
+          else purged.push({ group, selector, members });
+        } catch (error) {
+          errors.push(error);
+        }
+      });
+      return errors;
+    };
+    const errors = await runAll(groups, "prepare");
+    // A member that rewrites its storage may not respond to probes.
+    servers.pin();
+    // One group that is stuck must not keep the others from being erased.
+    errors.push(...await runAll(prepared, "finish"));
+    if (errors.length > 0) throw errors[0];
+  };
+  const describe = () =>
+    `prepared ${prepared.length} groups, purged ${purged.length}`;
+  await showProgress(io, describe, purgeAll());
+  call.print(
+    { groups: purged.sort((a, b) => a.group - b.group) },
+    purged.map(({ members, selector }) =>
+      `purged ${nameGroup(selector)} on members ${members.join(", ")}`
+    ),
+  );
+  return EXIT.ok;
+}
+
+/** Returns the members if the group's purge is complete. */
+async function runStep(
+  { servers }: Invocation,
+  path: string,
+  step: PurgeStep,
+): Promise<readonly number[] | undefined> {
+  const send = (step?: PurgeStep) =>
+    servers.read(`${path}/purge`, purgedSchema, {
+      ...jsonPost({ step }),
+      timeoutMs: PURGE_MS,
+    });
+  try {
+    const { members } = await send(step);
+    return step === "finish" ? members : undefined;
+  } catch (error) {
+    // A member of an earlier release knows no steps.
+    if (!isInstance(error, ResponseError) || error.status !== 400) throw error;
+    return (await send()).members;
+  }
+}
