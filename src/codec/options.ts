@@ -194,7 +194,11 @@ export function checkOptions(
     const value: unknown = Reflect.get(options, name);
     const schema = Object.hasOwn(shape, name) ? shape[name] : undefined;
     if (value === undefined || schema?.safeParse(value).success) continue;
-    parseOptions(action, z.partial(z.strictObject(shape)), { [name]: value });
+    // `z.partial` would make a client's bundle larger.
+    const optional = Object.fromEntries(
+      Object.entries(shape).map(([key, one]) => [key, z.optional(one)]),
+    );
+    parseOptions(action, z.strictObject(optional), { [name]: value });
   }
 }
 
