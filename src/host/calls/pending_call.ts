@@ -48,6 +48,8 @@ export class PendingCall<T> {
   position = 0;
   /** When the call began, or `null` if the host had no metrics then. */
   startedAt: number | null = null;
+  /** When the call began, if it has a signal. */
+  waitingSince: number | null = null;
 
   constructor(
     { deadline, signal }: Wait,
@@ -107,11 +109,9 @@ export class PendingCalls<Call extends PendingCall<never>> {
     }
     if (deadline < this.#earliestDeadline) this.#earliestDeadline = deadline;
     if (signal === undefined) return;
-    const addedAt = engine?.clock.now() ?? 0;
+    if (engine && !call.isBatch) call.waitingSince = engine.clock.now();
     call.onAbort = () => {
-      if (engine && !call.isBatch && call.ticket !== EXEMPT) {
-        this.#shedder?.aborted(engine.clock.now() - addedAt);
-      }
+      this.#reportWait(call, "aborted");
       this.reject(call, signal.reason);
     };
     if (signal.aborted) call.onAbort();
@@ -122,6 +122,7 @@ export class PendingCalls<Call extends PendingCall<never>> {
   resolve<T>(call: Call & PendingCall<T>, value: T): void {
     if (!this.#settle(call)) return;
     if (!call.isBatch) this.#shedder?.served(call.ticket);
+    this.#reportWait(call, "awaited");
     if (call.startedAt !== null && this.#measured !== undefined) {
       const { engine: { clock, metrics }, kind } = this.#measured;
       metrics?.succeeded?.(kind, clock.now() - call.startedAt);
@@ -182,6 +183,14 @@ export class PendingCalls<Call extends PendingCall<never>> {
   /** Iterates over a copy, so that the loop body may settle calls. */
   [Symbol.iterator](): Iterator<Call> {
     return [...this.#calls].values();
+  }
+
+  #reportWait(
+    { ticket, waitingSince }: Call,
+    end: "aborted" | "awaited",
+  ): void {
+    if (waitingSince === null || ticket === EXEMPT || !this.#measured) return;
+    this.#shedder?.[end](this.#measured.engine.clock.now() - waitingSince);
   }
 
   #countFailure(error: unknown): void {

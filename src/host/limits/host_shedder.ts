@@ -172,6 +172,10 @@ export class MemberShedder extends LoadShedder {
     this.#host.patience.aborted(waitedMs, this.clock.now());
   }
 
+  awaited(waitedMs: number): void {
+    this.#host.patience.awaited(waitedMs, this.clock.now());
+  }
+
   leaveHost(): void {
     this.#host.members.delete(this);
   }

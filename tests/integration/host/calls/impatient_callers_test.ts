@@ -153,6 +153,16 @@ describe("Callers that abort do not defeat load shedding", () => {
       }));
   }
 
+  it("for callers with different timeouts", () =>
+    withSeed(1, async (world) => {
+      const pick = await scatter(world);
+      const draw = drawFrom(1);
+      const call = () =>
+        pick().propose("a", { signal: abortAfter(world, 1_000 + draw(2_000)) });
+      const tally = await load(world, 2, 40, call);
+      assert(tally.goodput > 0.7, JSON.stringify(tally));
+    }));
+
   it("for a remote client, whose aborted calls keep waiting on the member", () =>
     withSeed(1, async (world) => {
       const { leader } = await startGroup(world);
@@ -210,6 +220,34 @@ describe("Aborts cause no refusal", () => {
         const call = () => caller({ signal: abortAfter(world, draw(COST_MS)) });
         const { failed, refused } = await load(world, 0.8, 30, call);
         assert(failed > 400);
+        assertEquals(refused, 0);
+      }));
+  }
+
+  for (const [seed, [path, start]] of Object.entries(PATHS).entries()) {
+    it(`of patient ${path}, after another caller has canceled its own`, () =>
+      withSeed(seed, async (world) => {
+        const caller = await start(world);
+        const draw = drawFrom(seed);
+        const { signal } = new AbortController();
+        const endsAt = world.clock.now() + 20_000;
+        let refused = 0;
+        const loop = async () => {
+          while (world.clock.now() < endsAt) {
+            await caller({ signal }).catch(() => {
+              refused++;
+              return delay(world, 100);
+            });
+          }
+        };
+        const loops = Promise.all(Array.from({ length: 30 }, loop));
+        await run(world, delay(world, 5_000));
+        const canceled = { signal: abortAfter(world, draw(300)) };
+        const calls = Array.from(
+          { length: 10 + draw(10) },
+          () => caller(canceled),
+        );
+        await run(world, Promise.all([loops, Promise.allSettled(calls)]));
         assertEquals(refused, 0);
       }));
   }
