@@ -111,6 +111,23 @@ describe("A purge during a migration", () => {
 });
 
 describe("A purge in two steps", () => {
+  for (const kind of ["abandoned", "finished"]) {
+    it(`relies on a recent preparation, but not on an old ${kind} one`, () =>
+      withWorld(1, async (world) => {
+        const tuning = { quiesceTicks: 20 };
+        const { leader } = await world.ledGroup({ tuning });
+        const finish = () => world.value(leader.purge({ step: "finish" }));
+        await world.value(leader.purge({ step: "prepare" }));
+        const { index } = await world.value(leader.propose("a"));
+        await world.advance(3_000_000);
+        if (kind === "finished") await finish();
+        assert(leader.status().snapshotIndex < index);
+        await world.advance(600_000);
+        await finish();
+        assert(leader.status().snapshotIndex > index);
+      }));
+  }
+
   test("does not rely on a preparation before one that has failed", async ({ leader }) => {
     await leader.purge({ step: "prepare" });
     const index = leader.status().snapshotIndex;
