@@ -37,6 +37,7 @@ export async function purge(call: Invocation): Promise<CliExitCode> {
     // this brings the member's list up to date.
     const first = await runStep(call, "", "prepare");
     const { groups } = await servers.read("/groups", groupsSchema);
+    let hasDeleted = false;
     /** Returns the errors. Starts no further group after the first one. */
     const runAll = async (all: readonly Group[], step: PurgeStep) => {
       const errors: unknown[] = [];
@@ -50,7 +51,9 @@ export async function purge(call: Invocation): Promise<CliExitCode> {
           if (members === undefined) prepared.push({ group, selector });
           else purged.push({ group, selector, members });
         } catch (error) {
-          errors.push(error);
+          const isNamed = groups.some(({ name }) => name === selector);
+          if (isNamed && await isDeleted(call, selector)) hasDeleted = true;
+          else errors.push(error);
         }
       });
       return errors;
@@ -61,6 +64,8 @@ export async function purge(call: Invocation): Promise<CliExitCode> {
     // One group that is stuck must not keep the others from being erased.
     errors.push(...await runAll(prepared, "finish"));
     if (errors.length > 0) throw errors[0];
+    // The purge of a catalog also erases the groups that it has deleted.
+    if (hasDeleted) await send(call, "");
   };
   const describe = () =>
     `prepared ${prepared.length} groups, purged ${purged.length}`;
@@ -76,21 +81,32 @@ export async function purge(call: Invocation): Promise<CliExitCode> {
 
 /** Returns the members if the group's purge is complete. */
 async function runStep(
-  { servers }: Invocation,
+  call: Invocation,
   path: string,
   step: PurgeStep,
 ): Promise<readonly number[] | undefined> {
-  const send = (step?: PurgeStep) =>
-    servers.read(`${path}/purge`, purgedSchema, {
-      ...jsonPost({ step }),
-      timeoutMs: PURGE_MS,
-    });
   try {
-    const { members } = await send(step);
+    const members = await send(call, path, step);
     return step === "finish" ? members : undefined;
   } catch (error) {
     // A member of an earlier release knows no steps.
     if (!isInstance(error, ResponseError) || error.status !== 400) throw error;
-    return (await send()).members;
+    return await send(call, path);
   }
+}
+
+async function send(
+  { servers }: Invocation,
+  path: string,
+  step?: PurgeStep,
+): Promise<readonly number[]> {
+  const init = { ...jsonPost({ step }), timeoutMs: PURGE_MS };
+  return (await servers.read(`${path}/purge`, purgedSchema, init)).members;
+}
+
+function isDeleted({ servers }: Invocation, name: string): Promise<boolean> {
+  return servers.read("/groups", groupsSchema).then(
+    ({ groups }) => groups.every(({ selector }) => selector !== name),
+    () => false,
+  );
 }

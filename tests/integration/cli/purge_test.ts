@@ -93,7 +93,12 @@ for (const [name, newStorage] of Object.entries(STORAGES)) {
       const token = join(root, "token");
       writeFileSync(token, TOKEN);
       const options = { overrideGlobalObjects: false };
-      await withServer(getRequestListener(app.fetch, options), async (at) => {
+      let beforeRequest = (_: Request) => Promise.resolve();
+      const listener = getRequestListener(async (request) => {
+        await beforeRequest(request);
+        return app.fetch(request);
+      }, options);
+      await withServer(listener, async (at) => {
         const run = (...words: string[]) =>
           balsa(...words, "--endpoint", at, "--token-file", token);
         const { code, err, out } = await run("purge");
@@ -103,6 +108,21 @@ for (const [name, newStorage] of Object.entries(STORAGES)) {
           "purged group shop on members 1, 2, 3",
         ]);
         assertEquals(filesWith(root, "secret"), []);
+
+        for (const step of ["prepare", "finish"]) {
+          const tenant = await catalog.create("leaving");
+          await tenant.commands.add("secret-row");
+          await tenant.commands.remove("secret-row");
+          beforeRequest = async (request) => {
+            if (!request.url.endsWith("/leaving/purge")) return;
+            if ((await request.clone().json()).step !== step) return;
+            await tenant.commands.add("secret-group");
+            await catalog.delete("leaving");
+          };
+          const ran = await run("purge");
+          assertEquals([ran.code, ran.out], [0, out], ran.err);
+          assertEquals(filesWith(root, "secret"), []);
+        }
 
         const joining = start(4);
         await catalog.member.changeMembership({
