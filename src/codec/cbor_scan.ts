@@ -208,7 +208,7 @@ function skipItems(bytes: Uint8Array, at: number, count: number): number {
   return at;
 }
 
-/** cbor-x writes integers of 2^32 and above as floats, without loss. */
+/** A frame holds integers of 2^32 and above as floats, without loss. */
 function isWideInteger(bytes: Uint8Array, at: number): boolean {
   if (at + 8 > bytes.length) return false;
   const value = viewOf(bytes).getFloat64(at);

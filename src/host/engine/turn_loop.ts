@@ -144,7 +144,11 @@ export class TurnLoop {
     for (const { group, message } of envelopes) {
       const member = this.#members.get(group);
       if (member === undefined || message.type === "host") continue;
-      guard(member, () => member.undelivered(message));
+      try {
+        member.undelivered(message);
+      } catch (error) {
+        member.fail(error);
+      }
       this.wake(member);
     }
   }
@@ -321,13 +325,5 @@ export class TurnLoop {
     }
     this.#probes.track(member);
     this.#host.ticks.plan(member, now);
-  }
-}
-
-function guard(member: Participant, work: () => void): void {
-  try {
-    work();
-  } catch (error) {
-    member.fail(error);
   }
 }

@@ -43,8 +43,8 @@ export class HostLimits {
   readonly shared: SharedLimits;
   /** The sizes of the groups' states. */
   readonly memory: StateMemory;
-  readonly writeBacklog: HostBacklog;
-  readonly readBacklog: HostBacklog;
+  readonly writeBacklog: HostBacklog = new HostBacklog();
+  readonly readBacklog: HostBacklog = new HostBacklog();
   /** The snapshots that are being taken or sent. */
   readonly bulk: BulkLane;
   /** The steps of migrations that are in flight. */
@@ -66,8 +66,6 @@ export class HostLimits {
       requestTurn();
     });
     this.memory = options.memory;
-    this.writeBacklog = new HostBacklog();
-    this.readBacklog = new HostBacklog();
     this.bulk = new BulkLane(options.transport, clock);
     this.rewriteSlots = new GroupSlots(clock, MAX_REWRITING);
     this.minSessionMs = options.minSessionMs ?? MAX_INDEX_MS;
