@@ -7,11 +7,7 @@
 import * as z from "zod";
 import { messageOf } from "../contracts/errors.ts";
 import { formatBytes } from "../util/format_bytes.ts";
-import {
-  labelGroup,
-  nameGroup,
-  NUMBER_PREFIX,
-} from "../util/group_selector.ts";
+import { labelGroup, NUMBER_PREFIX } from "../util/group_selector.ts";
 import { parseOrNull } from "../util/parse_json.ts";
 import { formatCommand } from "../util/quote_words.ts";
 import { sleep } from "../util/timers.ts";
