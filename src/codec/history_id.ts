@@ -24,7 +24,6 @@ export function deriveHistoryId(
   storageId: string | null,
   salt: readonly number[],
 ): string {
-  const hash = sha256.create();
-  hash.update(new TextEncoder().encode(`${storageId},${salt}`));
-  return toHex(hash.digest().subarray(0, 8));
+  const digest = sha256(new TextEncoder().encode(`${storageId},${salt}`));
+  return toHex(digest.subarray(0, 8));
 }

@@ -5,7 +5,7 @@
  * @module
  */
 import { encodeCbor } from "../codec/cbor.ts";
-import { sha256 } from "../codec/checksum.ts";
+import { createStreamHash } from "../codec/checksum.ts";
 import { toExactJson, toJson, toTypedJson } from "../codec/json.ts";
 import { checkSize } from "../codec/value_size.ts";
 import { RaftError } from "../contracts/errors.ts";
@@ -115,12 +115,12 @@ export class LargeBodies {
   }
 
   /**
-   * Hashes a result in slices, because hashing is slower than encoding.
+   * Hashes a result in slices, because a large one would hold up the host.
    * Meanwhile, the bytes count as a download.
    */
   async digest(bytes: Uint8Array, caller: string): Promise<string> {
     const held = this.hold(bytes, caller);
-    const hash = sha256.create();
+    const hash = createStreamHash(bytes.length);
     for (let at = 0; at < bytes.length; at += SMALL_BYTES) {
       const slice = bytes.subarray(at, at + SMALL_BYTES);
       await this.#host.budget.run(() => hash.update(slice), this);

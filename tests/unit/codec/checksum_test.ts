@@ -1,6 +1,7 @@
 import { describe, it } from "node:test";
+import { sha256 as portableSha256 } from "@noble/hashes/sha2.js";
 import { assertEquals } from "@std/assert";
-import { crc32, portableCrc32 } from "../../../src/codec/checksum.ts";
+import { crc32, portableCrc32, sha256 } from "../../../src/codec/checksum.ts";
 
 for (const checksum of [crc32, portableCrc32]) {
   describe(`${checksum.name}()`, () => {
@@ -18,3 +19,13 @@ for (const checksum of [crc32, portableCrc32]) {
     });
   });
 }
+
+it("sha256() returns the same plain array, whichever code computes it", () => {
+  const all = Uint8Array.from({ length: 600 }, (_, at) => at * 7);
+  for (let length = 0; length < all.length; length++) {
+    const bytes = all.subarray(1, 1 + length);
+    const digest = sha256(bytes);
+    assertEquals(digest, portableSha256(bytes));
+    assertEquals(digest.constructor, Uint8Array);
+  }
+});
