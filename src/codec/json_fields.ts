@@ -5,23 +5,20 @@
  */
 import { clip } from "../util/clip.ts";
 import { parseOrNull } from "../util/parse_json.ts";
+import { findStringEnd } from "./json_strings.ts";
 
 const MAX_SHOWN_LENGTH = 40;
 
 /** Describes the first field that an object has twice. Takes linear time. */
 export function findRepeatedField(json: string): string | undefined {
   const objects: Set<unknown>[] = [];
-  let isInString = false;
   let [start, end] = [0, 0];
   for (let at = 0; at < json.length; at++) {
     const char = json[at];
-    if (char === "\\") at++;
-    else if (char === '"') {
-      if (isInString) end = at;
-      else start = at + 1;
-      isInString = !isInString;
-    } else if (isInString) continue;
-    else if (char === "{") objects.push(new Set());
+    if (char === '"') {
+      start = at + 1;
+      end = at = findStringEnd(json, at);
+    } else if (char === "{") objects.push(new Set());
     else if (char === "}") objects.pop();
     else if (char === ":") {
       const [fields, name] = [objects.at(-1), json.slice(start, end)];

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { findStringEnd } from "./json_strings.ts";
 
 /** Only a number with 16 digits, or with 3 in its exponent, can be at fault. */
 const SUSPECT = /(?:^|[\s:,[])-?(?:\d{16}|[\d.]+e\+?\d{3})/i;
@@ -16,12 +17,10 @@ const MAX_SHOWN_LENGTH = 40;
  */
 export function findChangedNumber(json: string): string | undefined {
   if (!SUSPECT.test(json)) return undefined;
-  let isInString = false;
   for (let at = 0; at < json.length; at++) {
     const char = json.charAt(at);
-    if (char === "\\") at++;
-    else if (char === '"') isInString = !isInString;
-    else if (!isInString && (char === "-" || char >= "0" && char <= "9")) {
+    if (char === '"') at = findStringEnd(json, at);
+    else if (char === "-" || char >= "0" && char <= "9") {
       NUMBER.lastIndex = at;
       const [text = char, fraction, exponent] = NUMBER.exec(json) ?? [];
       if (wouldChange(text, !fraction && !exponent)) return describe(text);

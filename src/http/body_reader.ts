@@ -10,6 +10,7 @@
  */
 import { findRepeatedField } from "../codec/json_fields.ts";
 import { findChangedNumber } from "../codec/json_numbers.ts";
+import { findStringEnd } from "../codec/json_strings.ts";
 import { MAX_INPUT_VALUES } from "../codec/value_size.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import { UNCONVERTIBLE } from "../contracts/state_machine.ts";
@@ -310,12 +311,9 @@ export function parseJson<T>(
 export function checkValueCount(json: string): void {
   if (json.length <= MAX_INPUT_VALUES) return;
   let count = 0;
-  let isInString = false;
   for (let at = 0; at < json.length && count <= MAX_INPUT_VALUES; at++) {
     const char = json[at];
-    if (char === "\\") at++;
-    else if (char === '"') isInString = !isInString;
-    else if (isInString) continue;
+    if (char === '"') at = findStringEnd(json, at);
     else if (char === "," || char === "[" || char === "{") count++;
   }
   if (count <= MAX_INPUT_VALUES) return;
