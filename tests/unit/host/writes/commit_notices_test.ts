@@ -86,6 +86,20 @@ describe("CommitNotices.hold()", () => {
     assertEquals(sent, [append(2, 5), append(2, 6)]);
   });
 
+  it("holds a notice that quiesces its follower only during a burst", () => {
+    const { clock, notices, sent } = setUp();
+    const last = (to: number, index: number) =>
+      ({ ...append(to, index), quiesce: true }) as const;
+    assertEquals(notices.hold(last(2, 4)), false);
+    assertEquals(notices.hold(last(3, 4)), false);
+    assertEquals(clock.timerCount, 0);
+    clock.skip(5);
+    assertEquals(notices.hold(last(2, 5)), true);
+    clock.fireNext(15);
+    assertEquals(sent, [last(2, 5)]);
+    assertEquals(notices.hold(last(2, 6)), false);
+  });
+
   it("does not starve a follower that gets only empty appends (H32)", () => {
     const { clock, notices, sent } = setUp();
     for (let index = 1; index <= 5; index++) {
@@ -193,6 +207,13 @@ describe("a follower during a burst", () => {
         assertEquals(await withoutDelay(group, read), ["a", "b", "c"]);
       }));
   }
+
+  it("learns the last commit without waiting for a tick", () =>
+    withGroup(3, async (group) => {
+      const index = await writeBurst(group);
+      await group.world.advance(10);
+      assertEquals(group.follower.status().commitIndex, index);
+    }));
 
   it("asks the leader only once for the same commit", () =>
     withGroup(3, async (group) => {
