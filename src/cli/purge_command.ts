@@ -36,6 +36,8 @@ export async function purge(call: Invocation): Promise<CliExitCode> {
     // Prepare the first group before listing the groups. It may be a catalog, and
     // this brings the member's list up to date.
     const first = await runStep(call, "", "prepare");
+    // A member that takes snapshots or rewrites its storage may miss a probe.
+    servers.pin();
     const { groups } = await servers.read("/groups", groupsSchema);
     let hasDeleted = false;
     /** Returns the errors. Starts no further group after the first one. */
@@ -59,8 +61,6 @@ export async function purge(call: Invocation): Promise<CliExitCode> {
       return errors;
     };
     const errors = await runAll(groups, "prepare");
-    // A member that rewrites its storage may not respond to probes.
-    servers.pin();
     // One group that is stuck must not keep the others from being erased.
     errors.push(...await runAll(prepared, "finish"));
     if (errors.length > 0) throw errors[0];

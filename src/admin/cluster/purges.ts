@@ -29,17 +29,21 @@ const WATCH_MS = 500;
 /** How often the last step of a purge is sent if it gets lost. */
 const FINISH_ATTEMPTS = 3;
 
+/** A repeated request has the same id. */
+const STEP_REQUEST = z.object({ step: purgeStepSchema, id: z.string() });
+type StepRequest = z.infer<typeof STEP_REQUEST>;
+
 /** The purges that one host requests or runs. */
 export class Purges {
   readonly #view: HostView;
   readonly #timeoutMs: number;
   readonly #purge: PeerOperation<null, number[]>;
-  readonly #purgeStep: PeerOperation<PurgeStep, number[]>;
+  readonly #purgeStep: PeerOperation<StepRequest, number[]>;
   readonly #isPurging: PeerOperation<null, boolean>;
   /** The number of purges that run on this host, by group. */
   readonly #running = new Map<number, number>();
-  /** The members whose latest purge has completed its first step. */
-  readonly #prepared = new WeakSet<AnyGroup>();
+  /** The latest step that each member has completed. */
+  readonly #completed = new WeakMap<AnyGroup, StepRequest>();
 
   constructor(view: HostView, { timeoutMs }: AdminSettings) {
     this.#view = view;
@@ -47,9 +51,9 @@ export class Purges {
     const purge = {
       output: z.array(z.int()),
       changes: true,
-      run: (member: AnyGroup, step: PurgeStep | null) => {
+      run: (member: AnyGroup, request: StepRequest | null) => {
         addCount(this.#running, member.group, 1);
-        return this.#purgeHere(member, step ?? undefined).finally(() =>
+        return this.#purgeHere(member, request).finally(() =>
           addCount(this.#running, member.group, -1)
         );
       },
@@ -58,9 +62,9 @@ export class Purges {
       ...purge,
       input: z.null(),
     });
-    this.#purgeStep = shareOperation<PurgeStep, number[]>(view, "purgeStep", {
+    this.#purgeStep = shareOperation<StepRequest, number[]>(view, "purgeStep", {
       ...purge,
-      input: purgeStepSchema,
+      input: STEP_REQUEST,
     });
     this.#isPurging = shareOperation(view, "purging", {
       input: z.null(),
@@ -124,8 +128,9 @@ export class Purges {
   ): Promise<number[]> {
     const target = { group, id, timeoutMs: this.#timeoutMs };
     if (step !== "finish") await this.#isPurging(target, null);
+    const request = step && { step, id: crypto.randomUUID() };
     for (let left = step === "finish" ? FINISH_ATTEMPTS : 1; left > 0; left--) {
-      const purge = this.#request(group, id, step);
+      const purge = this.#request(group, id, request);
       for (let isRunning = true;;) {
         const members = await Promise.race([purge, this.#view.pause(WATCH_MS)]);
         if (members !== undefined) return members;
@@ -141,31 +146,37 @@ export class Purges {
   async #request(
     group: number,
     id: number,
-    step?: PurgeStep,
+    request?: StepRequest,
   ): Promise<number[]> {
     const target = { group, id, timeoutMs: PURGE_MS + MARGIN_MS };
-    if (step === undefined) return await this.#purge(target, null);
-    return await this.#purgeStep(target, step).catch((error) => {
+    if (request === undefined) return await this.#purge(target, null);
+    return await this.#purgeStep(target, request).catch((error) => {
       if (!hasNoAdminApp(error)) throw error;
       // A member of an earlier release knows no steps, so it does all at the end.
-      return step === "prepare" ? [] : this.#purge(target, null);
+      return request.step === "prepare" ? [] : this.#purge(target, null);
     });
   }
 
   /** Returns the members that this one knows after its purge. */
-  async #purgeHere(member: AnyGroup, step?: PurgeStep): Promise<number[]> {
-    if (step !== "finish") this.#prepared.delete(member);
+  async #purgeHere(
+    member: AnyGroup,
+    request: StepRequest | null,
+  ): Promise<number[]> {
+    const step = request?.step;
+    if (step !== "finish") this.#completed.delete(member);
+    const latest = this.#completed.get(member);
+    if (latest && latest.id === request?.id) return memberIds(member);
     const isFirst = member.group === this.#view.first;
     // A prepared member needs no quorum, which `VACUUM` may have cost it. Among
     // many groups, only the first fails fast, or one election would end the run.
     const isChecked = step === undefined ||
-      isFirst && !this.#prepared.has(member);
+      isFirst && latest?.step !== "prepare";
     if (isChecked && !isWitness(member)) {
       await requireQuorum(member, "purge", this.#timeoutMs);
       if (isFirst) await this.#waitForDeletions();
     }
     await member.purge({ step, timeoutMs: PURGE_MS });
-    if (step === "prepare") this.#prepared.add(member);
+    if (request !== null) this.#completed.set(member, request);
     return memberIds(member);
   }
 

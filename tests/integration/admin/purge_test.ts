@@ -97,6 +97,9 @@ it("the last step purges a member that has restarted, or knows no steps", () =>
     await run("finish");
     assertEquals(rewritten.sort(), [1, 2, 3]);
     assert(catalog.member.status().snapshotIndex > snapshotIndex);
+    // The preparation is used up.
+    await run("finish");
+    assertEquals(rewritten.sort(), [1, 1, 2, 2, 3, 3]);
   }));
 
 for (const moment of ["before", "during"]) {

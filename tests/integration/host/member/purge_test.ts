@@ -111,8 +111,8 @@ describe("A purge during a migration", () => {
 });
 
 describe("A purge in two steps", () => {
-  for (const kind of ["abandoned", "finished"]) {
-    it(`relies on a recent preparation, but not on an old ${kind} one`, () =>
+  for (const kind of ["an old", "a used"]) {
+    it(`relies on a recent preparation, but not on ${kind} one`, () =>
       withWorld(1, async (world) => {
         const tuning = { quiesceTicks: 20 };
         const { leader } = await world.ledGroup({ tuning });
@@ -120,9 +120,8 @@ describe("A purge in two steps", () => {
         await world.value(leader.purge({ step: "prepare" }));
         const { index } = await world.value(leader.propose("a"));
         await world.advance(3_000_000);
-        if (kind === "finished") await finish();
+        await (kind === "a used" ? finish() : world.advance(600_000));
         assert(leader.status().snapshotIndex < index);
-        await world.advance(600_000);
         await finish();
         assert(leader.status().snapshotIndex > index);
       }));

@@ -88,8 +88,9 @@ export const ERASURE_BUGS: readonly Mutant[] = [
     what: "after a failed first step, the last one confirms an earlier purge",
     tests: ["tests/integration/host/member/purge_test.ts"],
     patches: [{
-      find: `this.#erase = undefined;`,
-      replace: ``,
+      find: `this.#erase = undefined;
+    this.#preparedAt = now;`,
+      replace: `this.#preparedAt = now;`,
     }],
   },
   {
