@@ -9,7 +9,6 @@ import * as z from "zod";
 import { DelayingRelays } from "./delaying_relay.ts";
 import { startGo } from "./go.ts";
 import { IDS, MemberCluster } from "./member_cluster.ts";
-import { findNode24 } from "../tools/programs.ts";
 import { withEntry } from "./processes.ts";
 import { type Context, loadFigures, VALUE_BYTES } from "./servers.ts";
 import { type Cell, spread, type Table } from "./stats.ts";
@@ -60,8 +59,7 @@ async function measureBalsa(
   command: "distantStore" | "distantDatabase",
   loads: readonly Load[],
 ): Promise<Trips> {
-  const node = context.runtime.name === "node" ? findNode24() : undefined;
-  const runtime = withEntry(context.runtime, "bench/distant_entry.ts", node);
+  const runtime = withEntry(context.runtime, "bench/distant_entry.ts");
   await using cluster = await MemberCluster.start(
     { ...context, runtime, relays },
     command,

@@ -1,6 +1,6 @@
 /**
- * Like `entry.ts`, for the members of `distant.ts`. It is separate because they
- * import `node:sqlite`, which is not in Node 20.
+ * Like `entry.ts`, for the members of `distant.ts`. It is separate so that the
+ * other benchmarks do not load SQLite.
  *
  * @module
  */

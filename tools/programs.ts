@@ -52,53 +52,6 @@ export function findBun(): string {
   ]).trim();
 }
 
-/** What to do if {@linkcode searchNode24} finds nothing. */
-export const NODE_24_REMEDY =
-  "install Node 24.10 or later, set TEST_NODE_24 to its path, or install micromamba";
-
-/** Like {@linkcode searchNode24}, but throws if there is no such Node. */
-export function findNode24(): string {
-  const path = searchNode24();
-  if (path !== undefined) return path;
-  throw new Error(`Cannot find Node 24: ${NODE_24_REMEDY}`);
-}
-
-/**
- * Returns the path of Node 24.10 or later, whose `node:sqlite` has an
- * authorizer: `TEST_NODE_24`, the system's Node, or conda-forge's if micromamba
- * can install it.
- */
-export function searchNode24(): string | undefined {
-  const path = process.env["TEST_NODE_24"] || installNode24();
-  // The variable saves this process and its children further starts of Node.
-  if (path !== undefined) process.env["TEST_NODE_24"] = path;
-  return path;
-}
-
-function installNode24(): string | undefined {
-  const [major = 0, minor = 0] = run("node", ["-p", "process.versions.node"])
-    .split(".").map(Number);
-  if (major > 24 || (major === 24 && minor >= 10)) {
-    return run("node", ["-p", "process.execPath"]).trim();
-  }
-  const prefix = cachePath("node-24");
-  const executable = join(prefix, "bin", "node");
-  if (existsSync(executable)) return executable;
-  if (spawnSync("micromamba", ["--version"]).status !== 0) return undefined;
-  // Other processes must not start an installation that is only partly written.
-  const temporary = `${prefix}-${randomUUID()}`;
-  try {
-    const source = ["--override-channels", "-c", "conda-forge"];
-    run("micromamba", ["create", "-yp", temporary, ...source, "nodejs=24"]);
-    renameWhenFree(temporary, prefix);
-  } catch (error) {
-    rmSync(temporary, { recursive: true, force: true });
-    // The rename fails if another process has installed Node meanwhile.
-    if (!existsSync(executable)) throw error;
-  }
-  return executable;
-}
-
 /** Returns the folder in which the current user keeps an installed program. */
 export function cachePath(name: string): string {
   const cache = process.env["XDG_CACHE_HOME"] ?? join(homedir(), ".cache");

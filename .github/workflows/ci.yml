@@ -25,8 +25,6 @@ jobs:
           # The history shows whether a golden file has changed.
           fetch-depth: 0
       - uses: ./.github/actions/setup
-        with:
-          node: "20"
       - name: Allow the network namespaces that partitions need
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
@@ -52,7 +50,7 @@ jobs:
           - { task: "test:integration", deno: latest }
           - { task: "verify bun:tests", bun: 1.4.0 }
           - { task: "verify bun:tests", bun: latest }
-          - { task: "verify node:tests", node: 20.20.2 }
+          - { task: "verify node:tests", node: 26.0.0 }
           - { task: "verify node:tests", node: latest }
     steps:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0

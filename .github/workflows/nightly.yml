@@ -41,8 +41,6 @@ jobs:
           # Some tests run the code of earlier commits.
           fetch-depth: 0
       - uses: ./.github/actions/setup
-        with:
-          node: "20"
       - name: Install what tests/support/requires.ts asks for
         run: |
           sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
@@ -67,7 +65,7 @@ jobs:
       # cgroup v2, only the root cgroup can have both processes and limited children.
       - run: |
           echo $$ | sudo tee /sys/fs/cgroup/cgroup.procs
-          sudo env "PATH=$PATH" "TEST_NODE_24=$TEST_NODE_24" deno task verify ${{ matrix.step }}
+          sudo env "PATH=$PATH" deno task verify ${{ matrix.step }}
       - if: failure()
         run: sudo chown -R "$USER" dist
       - if: failure()

@@ -72,7 +72,7 @@ jobs:
     permissions:
       id-token: write
     steps:
-      # Trusted publishing needs npm 11.5.1 or later, which comes with Node 24.
+      # Trusted publishing needs npm 11.5.1 or later, which comes with Node 26.
       - uses: actions/setup-node@249970729cb0ef3589644e2896645e5dc5ba9c38 # v6.5.0
         with:
           node-version: "24"

@@ -6,7 +6,6 @@
 import { spawnSync } from "node:child_process";
 import { existsSync } from "node:fs";
 import process from "node:process";
-import { NODE_24_REMEDY, searchNode24 } from "../../tools/programs.ts";
 import { canLimitMemory } from "./memory_cgroup.ts";
 
 /** Arguments of `unshare` that create a network and a mount namespace. */
@@ -82,14 +81,10 @@ const PREREQUISITES = {
     isMet: () => findBrowser() !== undefined,
     remedy: "sudo apt-get install chromium, or set TEST_BROWSER to its path",
   },
-  "Node 24": {
-    isMet: () => searchNode24() !== undefined,
-    remedy: NODE_24_REMEDY,
-  },
   "Node for Windows": {
     isMet: () => existsSync(process.env["TEST_NODE_WINDOWS"] ?? ""),
     remedy:
-      "curl -fsSLo /tmp/node.exe https://nodejs.org/dist/latest-v24.x/win-x64/node.exe && export TEST_NODE_WINDOWS=/tmp/node.exe",
+      "curl -fsSLo /tmp/node.exe https://nodejs.org/dist/latest-v26.x/win-x64/node.exe && export TEST_NODE_WINDOWS=/tmp/node.exe",
   },
   denort: {
     isMet: () => succeeds("sh", "-c", COMPILE_PROBE, process.execPath),

@@ -4,7 +4,7 @@ inputs:
   deno:
     description: The version of Deno. Defaults to the one in .ci/run.
   node:
-    description: The version of Node. Defaults to 24.
+    description: The version of Node. Defaults to 26.
 runs:
   using: composite
   steps:
@@ -13,11 +13,4 @@ runs:
         deno-version: ${{ inputs.deno || '2.9.6' }}
     - uses: actions/setup-node@249970729cb0ef3589644e2896645e5dc5ba9c38 # v6.5.0
       with:
-        node-version: "24"
-    # The tests of SQLite need Node 24, whichever version is on the PATH.
-    - shell: bash
-      run: echo "TEST_NODE_24=$(node -p process.execPath)" >> "$GITHUB_ENV"
-    - if: inputs.node
-      uses: actions/setup-node@249970729cb0ef3589644e2896645e5dc5ba9c38 # v6.5.0
-      with:
-        node-version: ${{ inputs.node }}
+        node-version: ${{ inputs.node || '26' }}

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import process from "node:process";
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { bundleOf, findBun, findNode24 } from "../../../tools/programs.ts";
+import { bundleOf, findBun } from "../../../tools/programs.ts";
 import { requires } from "../../support/requires.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
@@ -13,7 +13,7 @@ const CHILD = "tests/e2e/environment/container_child.ts";
 const RUNTIMES = {
   Deno: () => [process.execPath, "run", "-A", "--no-config"],
   Bun: () => [findBun()],
-  Node: () => [findNode24()],
+  Node: () => ["node"],
 };
 
 /** Docker mounts only the container's own cgroup, but names its whole path. */
@@ -51,7 +51,7 @@ const VIRTIOFS = String.raw`
 WRAP(statfs) WRAP(statfs64) WRAP(statvfs) WRAP(statvfs64)
 `;
 
-const options = requires("mounts", "cc", "Node 24");
+const options = requires("mounts", "cc");
 
 for (const [name, command] of Object.entries(RUNTIMES)) {
   const run = (setUp: string, job: string): number => {

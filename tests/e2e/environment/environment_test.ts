@@ -133,33 +133,29 @@ describe("With a proxy in the environment", () => {
     assertMatch(line, /timed out.*HTTP_PROXY is set/);
   });
 
-  it(
-    "Node refuses to send it a loopback request",
-    requires("Node 24"),
-    async () => {
-      using proxy = await refuser();
-      using member = await refuser();
-      const node = commandFor("node24");
-      const env = {
-        HTTP_PROXY: `http://${proxy.host}`,
-        NODE_USE_ENV_PROXY: "1",
-      };
-      for (const line of await call(node, env, member.host)) {
-        assertMatch(line, /: other: .*HTTP_PROXY is set.*NO_PROXY/);
-      }
-      await call(
-        node,
-        { ...env, NO_PROXY: "127.0.0.1" },
-        member.host,
-        REQUESTS,
-      );
-      await balsa(node, env, "status", "--endpoint", member.host);
-      assertEquals([proxy.asked, member.asked.length], [
-        [],
-        REQUESTS.length + 1,
-      ]);
-    },
-  );
+  it("Node refuses to send it a loopback request", async () => {
+    using proxy = await refuser();
+    using member = await refuser();
+    const node = commandFor("node");
+    const env = {
+      HTTP_PROXY: `http://${proxy.host}`,
+      NODE_USE_ENV_PROXY: "1",
+    };
+    for (const line of await call(node, env, member.host)) {
+      assertMatch(line, /: other: .*HTTP_PROXY is set.*NO_PROXY/);
+    }
+    await call(
+      node,
+      { ...env, NO_PROXY: "127.0.0.1" },
+      member.host,
+      REQUESTS,
+    );
+    await balsa(node, env, "status", "--endpoint", member.host);
+    assertEquals([proxy.asked, member.asked.length], [
+      [],
+      REQUESTS.length + 1,
+    ]);
+  });
 });
 
 describe("Without the permission to use the network", () => {

@@ -14,7 +14,7 @@ import { TestProcess } from "../../support/e2e/process.ts";
 import {
   commandFor,
   type Runtime,
-  SQLITE_RUNTIMES,
+  RUNTIMES,
 } from "../../support/e2e/runtimes.ts";
 import type { Leak } from "./detector.ts";
 import { CONTROLS, type PeerRequest, SCENARIOS } from "./scenarios.ts";
@@ -105,10 +105,9 @@ class Program {
   }
 }
 
-for (const runtime of SQLITE_RUNTIMES) {
-  const options = runtime === "node24"
-    ? requires("linux", "Node 24")
-    : requires("linux");
+const options = requires("linux");
+
+for (const runtime of RUNTIMES) {
   describe(`A process on ${runtime}`, () => {
     // The scenarios share a process, because loading costs more than they do.
     let shared: Program | undefined;

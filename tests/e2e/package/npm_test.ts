@@ -16,7 +16,7 @@ import { buildNpmPackage } from "../../../tools/build_npm.ts";
 import { OLDEST_HONO } from "../../../tools/package_json.ts";
 import { isExperimental } from "../../../tools/module_doc.ts";
 import { readEntryPoints, VERSION } from "../../../tools/packages.ts";
-import { findBun, findNode24 } from "../../../tools/programs.ts";
+import { findBun } from "../../../tools/programs.ts";
 import { counterProject } from "../../support/e2e/docs/install.ts";
 import { TestProcess } from "../../support/e2e/process.ts";
 import { freeAddress, freePorts } from "../../support/ports.ts";
@@ -25,7 +25,6 @@ import { makeLog } from "../../support/recovery/logs.ts";
 import { requires } from "../../support/requires.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
-const NODE_24 = requires("Node 24");
 const IMPORTS = [...readEntryPoints().keys()]
   .filter((specifier) => specifier !== "@balsa/raft/cli");
 
@@ -123,11 +122,11 @@ describe("The example in the README", () => {
     assertEquals(run(bun, "counter.ts"), "42\n");
   });
 
-  it("runs in a new Node project, with or without tsc", NODE_24, async () => {
+  it("runs in a new Node project, with or without tsc", async () => {
     const run = await newProject("counter.mts");
     const install = ["install", "--no-audit", "--prefer-offline"];
     run("npm", ...install, tarball, "zod");
-    assertEquals(run(findNode24(), "counter.mts"), "42\n");
+    assertEquals(run("node", "counter.mts"), "42\n");
 
     const page = await readFile(
       "docs/getting-started/quick-start.md",
@@ -161,7 +160,7 @@ describe("A copy of examples/kv in a project with only the npm package", () => {
   async function putAndGet(copy: string, path: string): Promise<string> {
     const [raft, http] = [await freeAddress(), await freeAddress()];
     await using server = new TestProcess([
-      ...[findNode24(), "main.ts", "serve"],
+      ...["node", "main.ts", "serve"],
       ...[`--raft=${raft}`, `--members=${raft}`, `--http=${http}`],
     ], { cwd: join(folder, copy) });
     await server.line(/^ready /);
@@ -171,11 +170,11 @@ describe("A copy of examples/kv in a project with only the npm package", () => {
     return await (await fetch(`http://${http}${path}`)).text();
   }
 
-  it("serves a PUT and a GET", NODE_24, async () => {
+  it("serves a PUT and a GET", async () => {
     assertEquals(await putAndGet("kv", "/kv/greeting"), "hello");
   });
 
-  it("serves the route that its README adds", NODE_24, async () => {
+  it("serves the route that its README adds", async () => {
     assertEquals(await putAndGet("extended", "/size/greeting"), '{"bytes":5}');
   });
 
@@ -220,22 +219,17 @@ describe("A project with development tools", () => {
 });
 
 describe("The npm package", () => {
-  const runtimes = { Node: () => "node", "Node 24": findNode24, Bun: findBun };
+  const runtimes = { Node: () => "node", Bun: findBun };
   for (const [runtime, executable] of Object.entries(runtimes)) {
-    const options = executable === findNode24 ? NODE_24 : {};
-    it(
-      `runs on ${runtime}, and changes neither globals nor cbor-x`,
-      options,
-      () => {
-        assertEquals(JSON.parse(run(executable(), "program.mjs")), {
-          result: 42,
-          own: "own",
-          added: [],
-        });
-      },
-    );
+    it(`runs on ${runtime}, and changes neither globals nor cbor-x`, () => {
+      assertEquals(JSON.parse(run(executable(), "program.mjs")), {
+        result: 42,
+        own: "own",
+        added: [],
+      });
+    });
 
-    it(`has a command that runs on ${runtime}`, options, () => {
+    it(`has a command that runs on ${runtime}`, () => {
       const help = run(executable(), "node_modules/.bin/balsa", "--help");
       assertStringIncludes(help, "inspect");
     });
@@ -270,7 +264,7 @@ describe("The npm package", () => {
     compile("counter.mts", imports.join("") + counter + constants, "--noEmit");
   });
 
-  it("recognizes every error class from a second copy", NODE_24, () => {
+  it("recognizes every error class from a second copy", () => {
     const scope = "node_modules/@balsa";
     const copy = join(project, "copy");
     cpSync(join(project, scope), join(copy, scope), { recursive: true });
@@ -296,7 +290,7 @@ describe("The npm package", () => {
       }
     `;
     writeFileSync(join(project, "errors.mjs"), program);
-    assertStringIncludes(run(findNode24(), "errors.mjs"), "HandlerError");
+    assertStringIncludes(run("node", "errors.mjs"), "HandlerError");
   });
 
   it("keeps running inside expect().rejects, even on the oldest supported Bun", () => {

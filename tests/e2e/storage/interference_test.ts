@@ -9,7 +9,7 @@ import process from "node:process";
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { isRaftError } from "../../../src/contracts/errors.ts";
-import { bundleOf, findBun, findNode24 } from "../../../tools/programs.ts";
+import { bundleOf, findBun } from "../../../tools/programs.ts";
 import { scaled } from "../../support/effort.ts";
 import { drawFrom } from "../../support/random.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
@@ -158,7 +158,7 @@ async function check(scenario: Scenario, outcome: Outcome): Promise<void> {
 const RUNTIMES = {
   Deno: () => [process.execPath, "run", "-A", "--unstable-kv", "--no-config"],
   Bun: () => [findBun()],
-  Node: () => [findNode24()],
+  Node: () => ["node"],
 };
 
 describe("a storage whose files are interfered with", () => {

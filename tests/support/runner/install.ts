@@ -1,6 +1,6 @@
 /**
  * Installs the programs of CI's tests where it can, and prints what is still
- * missing. Debian's packages need root, and Node 24 needs micromamba.
+ * missing. Debian's packages need root.
  *
  * @module
  */
@@ -31,4 +31,4 @@ if (missing.length > 0 && isMet("root")) {
   runApt("update");
   runApt("install", "--no-install-recommends", ...missing);
 }
-requires(...DEBIAN_PACKAGES.keys(), "Node 24");
+requires(...DEBIAN_PACKAGES.keys());

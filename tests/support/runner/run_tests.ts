@@ -6,7 +6,7 @@
  */
 import { existsSync } from "node:fs";
 import process from "node:process";
-import { findBun, searchNode24 } from "../../../tools/programs.ts";
+import { findBun } from "../../../tools/programs.ts";
 import { finish, refuse } from "./jobs.ts";
 import { runTests } from "./runtimes.ts";
 import { dependsOnRuntime, findTests, findTier } from "./tiers.ts";
@@ -33,8 +33,7 @@ const files = paths.length > 0
   ? findTests(runtime, paths)
   : findTests(runtime).filter(isDefault);
 if (suite === "e2e" && paths.length === 0) {
-  // The tests inherit the paths, instead of each searching for them.
+  // The tests inherit the path, instead of each searching for it.
   findBun();
-  searchNode24();
 }
 finish(await runTests(runtime, files, { flags }));

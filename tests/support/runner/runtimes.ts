@@ -11,18 +11,12 @@ import { join } from "node:path";
 import process from "node:process";
 import { pathToFileURL } from "node:url";
 import { chooseConfig } from "../../../tools/choose_config.ts";
-import { bundle, findBun, findNode24, run } from "../../../tools/programs.ts";
+import { bundle, findBun, run } from "../../../tools/programs.ts";
 import { setUpBun } from "../../../tools/set_up_bun.ts";
-import { requires } from "../requires.ts";
 import { temporaryDirectory } from "../temporary_directory.ts";
 import { CORES, type Job, runJobs } from "./jobs.ts";
-import { addCounts, type Counts, NO_COUNTS } from "./report.ts";
-import {
-  findBatch,
-  needsNode24,
-  type Runtime,
-  SIMULATOR_RUNS,
-} from "./tiers.ts";
+import { type Counts, NO_COUNTS } from "./report.ts";
+import { findBatch, type Runtime, SIMULATOR_RUNS } from "./tiers.ts";
 
 /** Options of {@linkcode runTests}. */
 export interface TestOptions {
@@ -94,10 +88,9 @@ const RUNNERS: Readonly<Record<Runtime, Runner>> = {
       ...[`--outdir=${scratch}`, ...batches.map(({ module }) => module)],
     );
     lowerUsing(scratch);
-    return ({ files, module, report }) => ({
+    return ({ module, report }) => ({
       command: [
-        files.some(needsNode24) ? findNode24() : "node",
-        ...["--enable-source-maps", "--test"],
+        ...["node", "--enable-source-maps", "--test"],
         ...["--test-reporter=spec", "--test-reporter-destination=stdout"],
         ...["--test-reporter=junit", `--test-reporter-destination=${report}`],
         ...[...flags, module.replace(/\.ts$/, ".js")],
@@ -112,13 +105,9 @@ export async function runTests(
   files: readonly string[],
   { flags = [], env = {} }: TestOptions = {},
 ): Promise<Counts> {
-  const lacksNode24 = runtime === "node" && files.some(needsNode24) &&
-    requires("Node 24").skip;
-  const runnable = files.filter((file) => !(lacksNode24 && needsNode24(file)));
-  const skipped = { ...NO_COUNTS, skipped: files.length - runnable.length };
-  if (runnable.length === 0) return skipped;
+  if (files.length === 0) return NO_COUNTS;
   const scratch = temporaryDirectory();
-  const batches = writeBatches(runtime, runnable, scratch);
+  const batches = writeBatches(runtime, files, scratch);
   const buildCommand = RUNNERS[runtime](batches, scratch, flags);
   const jobs = batches.map((batch): Job => {
     const runner = buildCommand(batch);
@@ -130,7 +119,7 @@ export async function runTests(
       isFiltered: flags.some((flag) => FILTER_FLAG.test(flag)),
     };
   });
-  return addCounts(await runJobs(jobs, CONCURRENCY), skipped);
+  return await runJobs(jobs, CONCURRENCY);
 }
 
 /**

@@ -102,12 +102,6 @@ const SIMULATOR_PARTS = [
   ["bandwidth", "hosts", "middlebox", "real_links"],
 ];
 
-/** Returns true if the file imports `node:sqlite`, which is not in Node 20. */
-export function needsNode24(file: string): boolean {
-  return /^tests\/\w+\/(?:(?:golden\/|storage\/kv\/|simulator\/)?sqlite|cli\/purge|catalog\/resources)/
-    .test(file);
-}
-
 /**
  * Returns the test files at or below the paths that `runtime` can run. Their
  * paths have forward slashes on Windows too, like the patterns in this file.
@@ -151,10 +145,7 @@ export function dependsOnRuntime(file: string): boolean {
 /** Returns the paths whose test files share a process with this one. */
 export function findBatch(file: string): string {
   const folder = BATCH_FOLDER.exec(file)?.[0];
-  // Node 24 would otherwise run the neighbors of such a file too.
-  if (folder === undefined || needsNode24(file) !== needsNode24(folder)) {
-    return file;
-  }
+  if (folder === undefined) return file;
   const part = SIMULATOR_PARTS.find((names) =>
     names.some((name) => file === `${SIMULATOR_RUNS}/${name}_test.ts`)
   );

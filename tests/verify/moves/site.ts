@@ -23,7 +23,7 @@ const SETUPS = [
   ["node", "wal"],
   ["deno", "wal"],
   ["bun", "wal"],
-  ["node24", "sqlite"],
+  ["node", "sqlite"],
 ] as const;
 const FLAGS: Partial<Record<string, string[]>> = { deno: ["--unstable-kv"] };
 export const SITE_SIZE = SETUPS.length + 1;

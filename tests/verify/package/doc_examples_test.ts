@@ -6,7 +6,7 @@ import process from "node:process";
 import { before, describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import { buildNpmPackage } from "../../../tools/build_npm.ts";
-import { findBun, findNode24 } from "../../../tools/programs.ts";
+import { findBun } from "../../../tools/programs.ts";
 import {
   EXAMPLE_PACKAGES,
   readDocExamples,
@@ -16,7 +16,7 @@ import { temporaryDirectory } from "../../support/temporary_directory.ts";
 const RUNTIMES = {
   "Deno": () => [process.execPath, "run", "-A"],
   "Bun": () => [findBun(), "--no-install"],
-  "Node 24": () => [findNode24()],
+  "Node": () => ["node"],
 };
 
 describe("The examples in doc comments", () => {

@@ -7,7 +7,6 @@ import { before, describe, it } from "node:test";
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import { buildNpmPackage } from "../../../tools/build_npm.ts";
 import { OLDEST_HONO } from "../../../tools/package_json.ts";
-import { findNode24 } from "../../../tools/programs.ts";
 import { freeAddress, freePorts } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
@@ -30,11 +29,7 @@ const POLLING = { limitMs: 60_000, everyMs: 200 };
 
 const runtimes = temporaryDirectory();
 const env = {
-  // npm also runs on Node 24, because it avoids versions of a package
-  // whose `engines` exclude the current one.
-  PATH: `node_modules/.bin:${runtimes}/node_modules/.bin:${
-    dirname(findNode24())
-  }:${process.env.PATH}`,
+  PATH: `node_modules/.bin:${runtimes}/node_modules/.bin:${process.env.PATH}`,
   NEXT_TELEMETRY_DISABLED: "1",
 };
 let tarball: string;

@@ -4,7 +4,7 @@ import { writeFile } from "node:fs/promises";
 import { before, describe, it } from "node:test";
 import { assertEquals, assertRejects } from "@std/assert";
 import { VERSION } from "../../../tools/packages.ts";
-import { findBun, findNode24 } from "../../../tools/programs.ts";
+import { findBun } from "../../../tools/programs.ts";
 import { shell } from "../../support/e2e/docs/executables.ts";
 import {
   commitWorkingTree,
@@ -12,10 +12,7 @@ import {
   IMPORT_ALL,
   installCommands,
 } from "../../support/e2e/docs/install.ts";
-import { requires } from "../../support/requires.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
-
-const NODE_24 = requires("Node 24");
 
 // Bun's scripts call it by name, which its npm package does not give the file.
 const programs = temporaryDirectory();
@@ -29,22 +26,18 @@ before(() => symlinkSync(findBun(), `${programs}/bun`));
 
 describe("A project that adds the git URL", () => {
   for (const manager of ["npm", "pnpm", "Bun"] as const) {
-    it(
-      `runs the counter and balsa on Node, and passes tsc, with ${manager}`,
-      NODE_24,
-      async () => {
-        const project = await counterProject("counter.mts");
-        const run = (script: string) => runIn(project, script);
-        await writeFile(`${project}/package.json`, "{}");
-        await run(`${manager.toLowerCase()} add typescript@5 @types/node@24`);
-        await run(installCommands(manager));
-        await writeFile(`${project}/all.mts`, IMPORT_ALL);
-        await run(`"${findNode24()}" all.mts`);
-        assertEquals(await run(`"${findNode24()}" counter.mts`), "42");
-        assertEquals(await run("npx --no -- balsa --version"), VERSION);
-        await run("npx tsc --noEmit --strict --module nodenext *.mts");
-      },
-    );
+    it(`runs the counter and balsa on Node, and passes tsc, with ${manager}`, async () => {
+      const project = await counterProject("counter.mts");
+      const run = (script: string) => runIn(project, script);
+      await writeFile(`${project}/package.json`, "{}");
+      await run(`${manager.toLowerCase()} add typescript@5 @types/node@24`);
+      await run(installCommands(manager));
+      await writeFile(`${project}/all.mts`, IMPORT_ALL);
+      await run("node all.mts");
+      assertEquals(await run("node counter.mts"), "42");
+      assertEquals(await run("npx --no -- balsa --version"), VERSION);
+      await run("npx tsc --noEmit --strict --module nodenext *.mts");
+    });
   }
 
   it("is refused by pnpm unless the build is allowed", async () => {

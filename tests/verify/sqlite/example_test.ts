@@ -11,7 +11,7 @@ import {
   assertDrains,
   assertNotCached,
 } from "../../support/e2e/proxy_requests.ts";
-import { commandFor, SQLITE_RUNTIMES } from "../../support/e2e/runtimes.ts";
+import { commandFor, RUNTIMES } from "../../support/e2e/runtimes.ts";
 import { until } from "../../support/waiting.ts";
 
 /**
@@ -34,7 +34,7 @@ describe("examples/sqlite", () => {
   let addresses: string[] = [];
 
   async function start(): Promise<void> {
-    servers = SQLITE_RUNTIMES.map((runtime, at) => {
+    servers = RUNTIMES.map((runtime, at) => {
       const env = {
         HTTP_URL: `http://${addresses[at]}`,
         RAFT_ADDRESS: `${addresses[at + 3]}`,

@@ -8,7 +8,7 @@ import { assert, assertEquals } from "@std/assert";
 import { isRaftError } from "../../../../src/contracts/errors.ts";
 import { openDenoKv } from "../../../../storage/kv/deno.ts";
 import { openSqliteKv, runtimeDriver } from "../../../../storage/kv/sqlite.ts";
-import { bundleOf, findBun, findNode24 } from "../../../../tools/programs.ts";
+import { bundleOf, findBun } from "../../../../tools/programs.ts";
 import { scaled } from "../../../support/effort.ts";
 import { drawFrom } from "../../../support/random.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
@@ -16,7 +16,7 @@ import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 const deno =
   () => [process.execPath, "run", "-A", "--unstable-kv", "--no-config"];
 const RUNTIMES = {
-  "sqlite": [deno, () => [findBun()], () => [findNode24()]],
+  "sqlite": [deno, () => [findBun()], () => ["node"]],
   "deno-kv": [deno],
 };
 

@@ -18,7 +18,7 @@ import { until } from "../../waiting.ts";
 import type { Network } from "../network.ts";
 import { type Layout, ProcessCluster } from "../cluster.ts";
 import { RpcClient } from "../rpc.ts";
-import { commandFor, SQLITE_RUNTIMES } from "../runtimes.ts";
+import { commandFor, RUNTIMES } from "../runtimes.ts";
 import type { Calls } from "./member.ts";
 import type { BaseCalls } from "./serve.ts";
 
@@ -26,7 +26,7 @@ import type { BaseCalls } from "./serve.ts";
 export const IDS: readonly number[] = [1, 2, 3];
 export const PROGRAM = "tests/support/e2e/sqlite/member.ts";
 
-const COMMANDS = SQLITE_RUNTIMES.map((runtime) => commandFor(runtime));
+const COMMANDS = RUNTIMES.map((runtime) => commandFor(runtime));
 const TIME_ZONES = ["Asia/Kathmandu", "America/New_York", "Pacific/Auckland"];
 
 /** The calls of a member as the test sees them. They reject with a `CallError`. */
