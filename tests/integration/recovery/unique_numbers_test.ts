@@ -231,7 +231,7 @@ for (const [name, kind] of Object.entries(KINDS)) {
         });
         const { term } = group.status();
         const arrived = await moves.receive("b", move.plan, {
-          backup: await group.backup(),
+          backup: (await group.backup()).chunks(),
           from: "a",
         });
         await numbers.check(arrived);

@@ -437,7 +437,7 @@ export const MOVES: Sample = {
         });
         await restored.commands.add(100 * round);
         await moves.receive(`arrived-${round}`, plan, {
-          backup: await original.backup(),
+          backup: (await original.backup()).chunks(),
         });
         const moved = await catalog.create(`moved-${round}`);
         await (await holdMove(host, `moved-${round}`)).finish();
