@@ -16,6 +16,7 @@ import { type Catalog, startCatalog } from "@balsa/raft/catalog";
 import { KvStorage, openDenoKv, openSqliteKv } from "@balsa/raft/storage/kv";
 import type { CatalogEntry } from "../../../src/catalog/list/entries.ts";
 import { findCatalog } from "../../../src/catalog/host_catalog.ts";
+import type { Clock } from "../../../src/util/clock.ts";
 import { holdMove } from "../catalog/moves.ts";
 import { present } from "../present.ts";
 import { until } from "../waiting.ts";
@@ -88,13 +89,14 @@ export function withTenants<T>(
   storage: Storage,
   backupFile: string,
   use: (tenants: Tenants) => Promise<T>,
+  clock?: Clock,
 ): Promise<T> {
   return withHost(storage, "golden", async (host) => {
     const options = { ...MEMBER, newMachine: newTables };
     const catalog = await startCatalog(host, options);
     await catalog.ready;
     return await use({ backupFile, catalog, host });
-  });
+  }, clock);
 }
 
 /** Restores the backup of "target". */

@@ -6,13 +6,14 @@
  * @module
  */
 import { execFileSync, spawnSync } from "node:child_process";
-import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { mkdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { cp, writeFile } from "node:fs/promises";
 import { basename, join } from "node:path";
 import process from "node:process";
 import { describe, it } from "node:test";
 import { brotliCompressSync, brotliDecompressSync, constants } from "node:zlib";
 import { assertEquals } from "@std/assert";
+import { systemClock } from "../../../src/util/clock.ts";
 import { chooseConfig } from "../../../tools/choose_config.ts";
 import { bundle } from "../../../tools/programs.ts";
 import { temporaryDirectory } from "../temporary_directory.ts";
@@ -149,10 +150,14 @@ function restart(
   backupFile: string,
   operation: string,
 ) {
+  // Receipts expire within days, so the restart happens on the day of the crash.
+  // The archive keeps the backup's modification time.
+  const ageMs = Date.now() - statSync(backupFile).mtime.getTime();
   return withTenants(
     ENGINES[engine](directory),
     backupFile,
     (tenants) => observeRestart(tenants, operation),
+    Object.assign(systemClock(), { wallNow: () => Date.now() - ageMs }),
   );
 }
 

@@ -15,6 +15,7 @@ import { MemoryNetwork } from "@balsa/raft/testing";
 import { restore } from "@balsa/raft/recovery";
 import { setChunks } from "../../../src/codec/backup_set.ts";
 import { toHex } from "../../../src/util/bytes.ts";
+import type { Clock } from "../../../src/util/clock.ts";
 import { present } from "../present.ts";
 import { temporaryDirectory } from "../temporary_directory.ts";
 
@@ -126,6 +127,7 @@ export async function withHost<T>(
   storage: Storage,
   deployment: string,
   use: (host: RaftHost) => Promise<T>,
+  clock?: Clock,
 ): Promise<T> {
   const host = await RaftHost.start({
     deployment,
@@ -133,6 +135,7 @@ export async function withHost<T>(
     storage,
     transport: new MemoryNetwork().transport(),
     log: false,
+    clock,
   });
   return await use(host).finally(() => host.stop());
 }
