@@ -1,5 +1,5 @@
 # Build in the root of the repository: docker build -f examples/kv/Dockerfile .
-FROM node:20-bookworm-slim AS build
+FROM node:26-bookworm-slim AS build
 WORKDIR /src
 COPY . .
 RUN npx -y deno@2.9.6 task build:bun

@@ -1,7 +1,7 @@
 # Contains the server, `balsa`, the C library and their licences. Build it in the
 # root of the repository:
 # docker build -f contrib/etcd/deploy/Dockerfile -t balsa-etcd .
-FROM node:20.20.2-bookworm-slim AS build
+FROM node:26.15.1-bookworm-slim AS build
 WORKDIR /src
 COPY . .
 RUN npx -y deno@2.9.6 task --cwd contrib/etcd build \
