@@ -14,7 +14,7 @@ import { KvMachine } from "../machines/kv/machine.ts";
 import { runDetached } from "../util/async_context.ts";
 import { checkCopy } from "../util/copies.ts";
 import { isObject } from "../util/is_object.ts";
-import { noop, withResolvers } from "../util/tasks.ts";
+import { noop } from "../util/tasks.ts";
 import { CallSteps } from "./calls/call_steps.ts";
 import { LocalCatalog } from "./catalog.ts";
 import type { HostCatalog } from "./host_catalog.ts";
@@ -153,7 +153,7 @@ function assemble(
   timeoutMs: number,
 ): LocalCatalog {
   const { host } = options;
-  const { promise: ready, reject, resolve } = withResolvers();
+  const { promise: ready, reject, resolve } = Promise.withResolvers<void>();
   ready.catch(noop);
   const groups = new LocalGroups(options);
   const steps = new CallSteps(groups, timeoutMs);

@@ -95,7 +95,7 @@ function* describeRepair(plan: RepairPlan): Generator<string> {
       .filter((group) => group in plan.names && !truncated.has(group)),
   );
   const whole = [...intact].filter((group) => complete.has(group));
-  const open = [...intact].filter((group) => !complete.has(group));
+  const open = [...intact.difference(complete)];
   if (whole.length > 0) yield `would keep all entries of ${describe(...whole)}`;
   if (open.length > 0) {
     yield `may lose the last entries of ${describe(...open)}`;

@@ -6,7 +6,6 @@
  */
 import type { GroupId } from "../core/types.ts";
 import { formatSelector } from "../util/group_selector.ts";
-import { withResolvers } from "../util/tasks.ts";
 
 /** A host of the catalog, and its role in the catalog's groups. */
 interface ListedHost {
@@ -31,7 +30,7 @@ export class GroupDirectory {
   #hasCatalog = false;
   #listing: GroupListing | undefined;
   #started: object | undefined;
-  readonly #firstStart = withResolvers<object>();
+  readonly #firstStart = Promise.withResolvers<object>();
 
   /** If true, operators write a group's number as "number:7". */
   get hasCatalog(): boolean {

@@ -15,7 +15,6 @@ import type {
 import type { GroupId } from "../core/types.ts";
 import { runDetached } from "../util/async_context.ts";
 import { getOrAdd } from "../util/maps.ts";
-import { withResolvers } from "../util/tasks.ts";
 import type { HostEngine } from "./engine/host_engine.ts";
 import { StoragePurges } from "./engine/storage_purges.ts";
 import { Member } from "./member/member.ts";
@@ -180,7 +179,7 @@ export class HostGroups {
         );
       }
     }
-    const { promise: ended, resolve: end } = withResolvers();
+    const { promise: ended, resolve: end } = Promise.withResolvers<void>();
     const stop = async () => {
       const { clock } = this.#engine;
       await waitForMachine(ended, clock);

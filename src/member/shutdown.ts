@@ -31,7 +31,7 @@ import { isObject } from "../util/is_object.ts";
 import { type Log, logOf } from "../util/log.ts";
 import { getOrAdd } from "../util/maps.ts";
 import { onStopRequest } from "../util/signals.ts";
-import { inParallel, withResolvers } from "../util/tasks.ts";
+import { inParallel } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
 import { beginDrain, finishUploads } from "./drainable.ts";
 import { exitAfterLog, type ExitCode, exitCodeOf } from "./exit.ts";
@@ -223,7 +223,7 @@ class Shutdown {
   /** Aborts at the end, to cancel the timers and the subscription. */
   readonly #done = new AbortController();
   /** Resolves with the reason, or with `null` if the program has called `stop`. */
-  readonly #begun = withResolvers<string | null>();
+  readonly #begun = Promise.withResolvers<string | null>();
   readonly #ignoreSignals: () => void;
   #code: ExitCode = 0;
 

@@ -80,9 +80,7 @@ export class RemoteFeeds {
   #pauseEndsAt = -Infinity;
 
   static of(host: HostAccess): RemoteFeeds {
-    const feeds = feedsByHost.get(host) ?? new RemoteFeeds(host);
-    feedsByHost.set(host, feeds);
-    return feeds;
+    return feedsByHost.getOrInsertComputed(host, () => new RemoteFeeds(host));
   }
 
   private constructor(host: HostAccess) {

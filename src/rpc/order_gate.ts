@@ -40,8 +40,7 @@ export class OrderGate {
   enter({ hints, once }: RequestBody<unknown>): GateTicket | undefined {
     if (hints?.order === undefined || typeof once !== "object") return;
     const { nonce } = once;
-    let pass = noop;
-    const passing = new Promise<void>((resolve) => pass = resolve);
+    const { promise: passing, resolve: pass } = Promise.withResolvers<void>();
     setNewest(this.#passing, nonce, passing, MAX_TICKETS);
     const end = () => {
       pass();

@@ -2,6 +2,9 @@
  * Helpers for bytes: copying, joining, comparison, hexadecimal digits and
  * 64-bit integers.
  *
+ * The client uses the functions for hexadecimal digits and Base64, and runs in
+ * browsers whose `Uint8Array` has no such methods.
+ *
  * @module
  */
 

@@ -24,7 +24,10 @@ export function setNewest<K, V>(
   if (map.size > maxSize) map.delete(map.keys().next().value as K);
 }
 
-/** Returns the value of `key`, which `create` supplies if there is none. */
+/**
+ * Returns the value of `key`, which `create` supplies if there is none. Some
+ * browsers that run the client have no `getOrInsertComputed`.
+ */
 export function getOrAdd<K, V>(
   map: Map<K, V>,
   key: K,

@@ -76,7 +76,6 @@ import type {
   StopReason,
 } from "../contracts/status.ts";
 import { LOG, type Log, type LogOwner } from "../util/log.ts";
-import { withResolvers } from "../util/tasks.ts";
 import { copyArguments, type RpcChannel } from "./rpc_channel.ts";
 import {
   FREQUENT,
@@ -125,7 +124,7 @@ const PROPOSALS: ReadonlySet<string> = new Set([
 
 export class RemoteGroup<C, R, Q, A, E>
   implements DefinedGroup<C, R, Q, A, E>, LogOwner, ProblemOwner {
-  readonly #closing = withResolvers<StopReason>();
+  readonly #closing = Promise.withResolvers<StopReason>();
   readonly closed: Promise<StopReason> = this.#closing.promise;
   readonly commands: Methods<C, CommandOptions>;
   readonly queries: Methods<Q, NamedQueryOptions>;

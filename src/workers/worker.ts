@@ -20,7 +20,6 @@ import {
 import { callback, type OptionShape, parseOptions } from "../codec/options.ts";
 import { describeFound } from "../util/describe_value.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
-import type { GroupEvent } from "../contracts/status.ts";
 import type { Storage } from "../contracts/storage.ts";
 import type { StorageSet } from "../codec/host_records.ts";
 import type {
@@ -219,9 +218,7 @@ class GroupRunner<D> {
     this.#numbers.set(options.group, number);
     served.sendView();
     await group.closed;
-    const lastEvents: GroupEvent[] = [];
-    for await (const event of group.events()) lastEvents.push(event);
-    served.lastEvents = lastEvents;
+    served.lastEvents = await Array.fromAsync(group.events());
     served.sendView();
     // The other thread may call the group until it has received the last state.
     await this.#report();

@@ -4,7 +4,6 @@
  *
  * @module
  */
-import { type Resolvers, withResolvers } from "../../src/util/tasks.ts";
 import type { RaftError } from "../../src/contracts/errors.ts";
 
 /** Options of {@linkcode IoQueue}. */
@@ -18,8 +17,11 @@ export interface IoQueueOptions {
 /** Runs tasks in order, and stops permanently at the first failure (H44). */
 export class IoQueue<Result = void> {
   readonly #options: IoQueueOptions;
-  readonly #waiting = new Map<() => Promise<Result>, Resolvers<Result>>();
-  #running: Resolvers<Result> | undefined;
+  readonly #waiting = new Map<
+    () => Promise<Result>,
+    PromiseWithResolvers<Result>
+  >();
+  #running: PromiseWithResolvers<Result> | undefined;
   #loop: Promise<void> = Promise.resolve();
   #failure: RaftError | undefined;
 
@@ -43,7 +45,7 @@ export class IoQueue<Result = void> {
    */
   run(task: () => Promise<Result>): Promise<Result> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure);
-    const outcome = this.#waiting.get(task) ?? withResolvers<Result>();
+    const outcome = this.#waiting.get(task) ?? Promise.withResolvers<Result>();
     this.#waiting.set(task, outcome);
     if (!this.isBusy) this.#loop = this.#drain();
     return outcome.promise;

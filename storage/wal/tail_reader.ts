@@ -68,8 +68,7 @@ export async function readTails(
         tails.delete(run.group);
         return;
       }
-      const tail = tails.get(run.group) ?? [];
-      tails.set(run.group, tail);
+      const tail = tails.getOrInsert(run.group, []);
       for (const entry of readRun(record, run.from, run.through)) {
         tail.push(entry);
       }

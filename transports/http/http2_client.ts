@@ -7,7 +7,6 @@
 import { EventEmitter } from "node:events";
 import { connect, type Socket } from "node:net";
 import { formatHostPort } from "../../src/codec/kinds/address.ts";
-import { withResolvers } from "../../src/util/tasks.ts";
 import {
   type CallHandler,
   type Http2Call,
@@ -88,8 +87,8 @@ function openStream(
     ...target,
     "content-type": CONTENT_TYPE,
   }));
-  const { promise: ready, reject: refused, resolve: responded } =
-    withResolvers();
+  const { promise: ready, reject: refused, resolve: responded } = Promise
+    .withResolvers<void>();
   // Avoid an unhandled rejection until the reader sees this error.
   ready.catch(() => {});
   const { channel, handler } = createCallChannel(call, {

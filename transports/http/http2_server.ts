@@ -5,7 +5,6 @@
  * @module
  */
 import { createServer, type Socket } from "node:net";
-import { withResolvers } from "../../src/util/tasks.ts";
 import {
   type CallHandler,
   type Http2Call,
@@ -190,7 +189,9 @@ class ServerConnections {
     connection: ServerConnection,
   ): CallHandler {
     const { request, handler } = toRequest(headers);
-    const { promise: closed, resolve: markClosed } = withResolvers();
+    const { promise: closed, resolve: markClosed } = Promise.withResolvers<
+      void
+    >();
     const { checkPeer, remote } = connection;
     const openStream = () => this.#openStream(call, connection, closed);
     this.#respond(request, { checkPeer, openStream, remote })

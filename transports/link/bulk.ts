@@ -13,7 +13,7 @@ import {
   encodeControlFrame,
   FRAME_KIND,
 } from "../../src/codec/wire.ts";
-import { noop, serialQueue, withResolvers } from "../../src/util/tasks.ts";
+import { noop, serialQueue } from "../../src/util/tasks.ts";
 import { type ByteChannel, HandshakeError } from "./channel.ts";
 import { type Dialler, openChannel, type OpenedChannel } from "./handshake.ts";
 import { Ticker } from "../../src/util/timers.ts";
@@ -55,7 +55,9 @@ export async function sendSnapshot(
     if (signal.aborted) throw signal.reason;
     // Read and write at the same time. The receiver can report a failure before
     // it has received the whole snapshot.
-    const { promise: wanted, resolve: onWanted } = withResolvers<number>();
+    const { promise: wanted, resolve: onWanted } = Promise.withResolvers<
+      number
+    >();
     const outcome = readOutcome(opened, watchdog, onWanted);
     const maxBytes = Math.min(
       MAX_CHUNK_BYTES,

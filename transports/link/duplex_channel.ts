@@ -4,7 +4,6 @@
  * @module
  */
 import { systemClock, type TimerClock } from "../../src/util/clock.ts";
-import { type Resolvers, withResolvers } from "../../src/util/tasks.ts";
 import type { ByteChannel } from "./channel.ts";
 
 /**
@@ -42,7 +41,7 @@ const MAX_READ_AHEAD_BYTES = 256 << 10;
 /** How long `end` waits for the stream to close before destroying it. */
 const END_TIMEOUT_MS = 1_000;
 
-type Waiter<T> = Omit<Resolvers<T>, "promise">;
+type Waiter<T> = Omit<PromiseWithResolvers<T>, "promise">;
 
 /**
  * Returns a channel that takes over a connected duplex stream of Node, such as a
@@ -76,7 +75,7 @@ export class DuplexChannel implements ByteChannel {
   #isReady = false;
   /** Set when the stream has closed or failed. Later calls reject with it. */
   #failure: Error | undefined;
-  readonly #closed = withResolvers();
+  readonly #closed = Promise.withResolvers<void>();
 
   constructor(stream: DuplexLike, traits: DuplexTraits) {
     this.#stream = stream;

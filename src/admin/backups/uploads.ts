@@ -9,7 +9,7 @@
  * @module
  */
 import { RaftError } from "../../contracts/errors.ts";
-import { noop, withResolvers } from "../../util/tasks.ts";
+import { noop } from "../../util/tasks.ts";
 import { within } from "../../util/timers.ts";
 import { HttpError, unavailable } from "../http_error.ts";
 import type { UploadBody } from "../schemas.ts";
@@ -72,7 +72,7 @@ class Upload {
   readonly #restored: Promise<number>;
   #offset = 0;
   /** Resolves when the restore needs a part, or has ended. */
-  #idle = withResolvers<void>();
+  #idle = Promise.withResolvers<void>();
   #deliver: ((part: readonly Uint8Array[]) => void) | undefined;
   #timer: ReturnType<typeof setTimeout> | undefined;
 
@@ -112,7 +112,7 @@ class Upload {
     if (this.isRunning && this.#deliver && at === this.#offset) {
       this.#deliver(part);
       this.#deliver = undefined;
-      this.#idle = withResolvers();
+      this.#idle = Promise.withResolvers<void>();
       this.#offset = end;
       if (isLast) this.#bytes = end;
     }

@@ -11,7 +11,7 @@
  */
 import { RaftError } from "../../contracts/errors.ts";
 import type { Clock } from "../../util/clock.ts";
-import { noop, withResolvers } from "../../util/tasks.ts";
+import { noop } from "../../util/tasks.ts";
 import { within } from "../../util/timers.ts";
 
 /** Maximum number of changes that one host runs at a time. */
@@ -97,7 +97,9 @@ export class ChangeQueue {
     if (this.#busyCount + this.#waiting.size <= FEW_CHANGES) {
       this.#latest = undefined;
     }
-    const { promise: begun, reject, resolve: begin } = withResolvers();
+    const { promise: begun, reject, resolve: begin } = Promise.withResolvers<
+      void
+    >();
     const refuse = () => reject(overloaded());
     const queued = { name, deadline, isRestore, begin, refuse };
     const leave = () => {

@@ -23,7 +23,7 @@ import { ANY_RESERVED_KEY } from "../../machines/kv/key_order.ts";
 import type { KvMachine } from "../../machines/kv/machine.ts";
 import { untilAborted } from "../../util/aborts.ts";
 import { logOf } from "../../util/log.ts";
-import { noop, withResolvers } from "../../util/tasks.ts";
+import { noop } from "../../util/tasks.ts";
 import { sleep } from "../../util/timers.ts";
 import {
   type CatalogEntry,
@@ -105,7 +105,7 @@ export class LocalGroups {
   readonly building = new Set<GroupId>();
   readonly problems: StepProblems;
   readonly #backlog: Backlog;
-  #nextPending = withResolvers<readonly CatalogEntry[]>();
+  #nextPending = Promise.withResolvers<readonly CatalogEntry[]>();
   /**
    * The latest version of the list that was known to be current, and whose
    * starts and deletions have begun.
@@ -481,7 +481,7 @@ export class LocalGroups {
         void this.#stages.advance(entry);
       }
       this.#nextPending.resolve(pending);
-      this.#nextPending = withResolvers();
+      this.#nextPending = Promise.withResolvers();
       if (pending.some(({ stage }) => stage !== "unclaimed")) return POLL_MS;
     }
     if (entries.some((entry) => this.#isLoading(entry))) return POLL_MS;

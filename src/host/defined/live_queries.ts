@@ -160,8 +160,7 @@ export class LiveQueries {
   ): Promise<T> {
     if (this.#runningCount < MAX_RUNNING) this.#runningCount++;
     else {
-      const queue = this.#waiting.get(call.caller) ?? [];
-      this.#waiting.set(call.caller, queue);
+      const queue = this.#waiting.getOrInsert(call.caller, []);
       await new Promise<void>((start) => queue.push(start));
     }
     try {

@@ -12,7 +12,6 @@ import { clip } from "../../util/clip.ts";
 import type { Clock } from "../../util/clock.ts";
 import { formatExcess } from "../../util/format_bytes.ts";
 import { uniqueInteger } from "../../util/random.ts";
-import { type Resolvers, withResolvers } from "../../util/tasks.ts";
 import { within } from "../../util/timers.ts";
 import type { PeerConnections } from "./peer_connections.ts";
 
@@ -40,7 +39,7 @@ export interface RequestTarget {
 }
 
 /** A request that waits for its response. */
-interface Sent extends Resolvers<unknown> {
+interface Sent extends PromiseWithResolvers<unknown> {
   readonly address: string;
 }
 
@@ -87,7 +86,7 @@ export class HostRequests {
     const bytes = encode([name, data]);
     // Random, so that a late response to an earlier process cannot match.
     const requestId = uniqueInteger(() => clock.random());
-    const response = withResolvers<unknown>();
+    const response = Promise.withResolvers<unknown>();
     this.#sent.set(requestId, { ...response, address });
     const expired = () => this.#timeoutError(address);
     try {

@@ -57,11 +57,7 @@ export function tally(
 function groupByChecksum(
   reports: readonly VoterReport[],
 ): Map<number, VoterReport[]> {
-  const groups = new Map<number, VoterReport[]>();
-  for (const report of reports) {
-    groups.set(report.checksum, [...groups.get(report.checksum) ?? [], report]);
-  }
-  return groups;
+  return Map.groupBy(reports, ({ checksum }) => checksum);
 }
 
 /** Counts the states that were computed by disjoint sets of members. */

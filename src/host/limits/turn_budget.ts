@@ -123,8 +123,7 @@ export class TurnBudget {
    */
   async run<T>(work: () => T, lane: Lane = this): Promise<Awaited<T>> {
     if (!this.#jobs.has(lane) && this.admit(lane)) return await work();
-    const jobs = this.#jobs.get(lane) ?? [];
-    this.#jobs.set(lane, jobs);
+    const jobs = this.#jobs.getOrInsert(lane, []);
     // A callback would lose the caller's `AsyncLocalStorage` context.
     await new Promise<void>((start) => jobs.push(start));
     let result: T;

@@ -11,7 +11,6 @@ import { isValidSnapshot } from "../../core/validate_message.ts";
 import type { InstallSnapshot } from "../../core/message.ts";
 import { isFromSecondLeader } from "../../core/step.ts";
 import { unlessAborted } from "../../util/aborts.ts";
-import { type Resolvers, withResolvers } from "../../util/tasks.ts";
 import type { MemberContext } from "../context/context.ts";
 import { measured, paced } from "./chunk_streams.ts";
 import type { SnapshotTaker } from "./taker.ts";
@@ -33,9 +32,9 @@ interface Incoming {
   /** True if the partial data may be useful for a later transfer (H66). */
   isUseful: boolean;
   /** Resolves when the next snapshot can be stored. */
-  readonly ended: Resolvers<void>;
+  readonly ended: PromiseWithResolvers<void>;
   /** Resolves when the machine and the log have the state of the snapshot. */
-  readonly installed: Resolvers<void>;
+  readonly installed: PromiseWithResolvers<void>;
 }
 
 /** Receives the snapshots that leaders send to one member, one at a time. */
@@ -292,8 +291,8 @@ function newIncoming(
     controller: new AbortController(),
     state: "waiting",
     isUseful: true,
-    ended: withResolvers(),
-    installed: withResolvers(),
+    ended: Promise.withResolvers(),
+    installed: Promise.withResolvers(),
   };
 }
 

@@ -6,8 +6,7 @@
 import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
 import { newestConf, type StoredGroup } from "../../contracts/storage.ts";
 import { isVoter, jointVote } from "../../core/tracker.ts";
-import type { ConfState, GroupId, Term } from "../../core/types.ts";
-import { getOrAdd } from "../../util/maps.ts";
+import type { ConfState, Term } from "../../core/types.ts";
 import { readHostRecords } from "../groups/copy_group.ts";
 import { openPath } from "../files/database_file.ts";
 import { belongsToCatalog, isIssued } from "../groups/group_names.ts";
@@ -82,10 +81,7 @@ export async function compareSurvivors(
   others: readonly Source[],
 ): Promise<SurvivingGroup[]> {
   const all = await Promise.all([log, ...others].map(listSurvivors));
-  const byGroup = new Map<GroupId, Survivor[]>();
-  for (const one of all.flat()) {
-    getOrAdd(byGroup, one.group, () => []).push(one);
-  }
+  const byGroup = Map.groupBy(all.flat(), ({ group }) => group);
   const hasCatalog = [...byGroup.keys()].some(isIssued);
   return [...byGroup].sort(([a], [b]) => a - b).flatMap(([group, copies]) => {
     const own = copies.find((copy) => copy.log === log);

@@ -118,10 +118,8 @@ export async function readHostRecords(
 ): Promise<HostRecord[]> {
   const stored = opened.groups.find(({ group }) => group === TOMBSTONE_GROUP);
   if (stored === undefined) return [];
-  const records = [];
-  for await (const entry of streamEntries(storage, stored)) {
-    records.push(parseHostRecord(entry));
-  }
+  const entries = streamEntries(storage, stored);
+  const records = await Array.fromAsync(entries, parseHostRecord);
   const last = records.findLast((record) => "release" in record);
   if (last !== undefined) refuseLongRollback(last.release);
   return records;

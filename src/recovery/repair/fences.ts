@@ -112,11 +112,9 @@ export async function endsWithRepairFence(
 ): Promise<boolean> {
   const from = stored.lastIndex - 1;
   if (!isIssued(stored.group) || from <= stored.snapshot.index) return false;
-  const entries = [];
-  for await (const entry of streamEntries(storage, stored, { from })) {
-    entries.push(entry);
-  }
-  const [skip, fence] = entries;
+  const [skip, fence] = await Array.fromAsync(
+    streamEntries(storage, stored, { from }),
+  );
   return skip?.type === "command" && isSkipEntry(skip.data) &&
     fence?.type === "command" && isSameBytes(fence.data, FENCE);
 }

@@ -301,8 +301,7 @@ export class VoteRegister {
    * same term, if there is one.
    */
   note(term: Term, voter: MemberId, candidate: MemberId): MemberId | undefined {
-    const votes = this.#votes.get(term) ?? [];
-    this.#votes.set(term, votes);
+    const votes = this.#votes.getOrInsert(term, []);
     const before = votes[voter];
     votes[voter] = candidate;
     return before;

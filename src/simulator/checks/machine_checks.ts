@@ -216,10 +216,7 @@ export class MachineChecks {
  * none.
  */
 function lastCommon(one: MachineRun, other: MachineRun): LogIndex {
-  return Math.max(
-    0,
-    ...[...one.comparedAt].filter((index) => other.comparedAt.has(index)),
-  );
+  return Math.max(0, ...one.comparedAt.intersection(other.comparedAt));
 }
 
 /** @throws {TypeError} If a result is not plain data. */

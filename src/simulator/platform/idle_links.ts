@@ -36,10 +36,9 @@ export class SimIdleLinks {
   use(link: Link): boolean {
     if (this.idleMs === undefined) return false;
     const wasOpen = this.isOpen(link);
-    const own = this.#closesAt.get(link.from) ?? new Map();
-    this.#closesAt.set(
-      link.from,
-      own.set(link.to, this.#time.now + this.idleMs),
+    this.#closesAt.getOrInsert(link.from, new Map()).set(
+      link.to,
+      this.#time.now + this.idleMs,
     );
     return !wasOpen;
   }

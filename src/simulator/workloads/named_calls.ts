@@ -125,9 +125,7 @@ export class CommandCaller {
   }
 
   #orderOf(handle: GroupHandle): CallOrder {
-    const order = this.#orders.get(handle) ?? new CallOrder();
-    this.#orders.set(handle, order);
-    return order;
+    return this.#orders.getOrInsertComputed(handle, () => new CallOrder());
   }
 
   /**

@@ -242,8 +242,7 @@ export class SimGroup implements GroupContext, MemberProgram {
     const left = voters.filter((id) => this.memberOf(id)?.isRunning);
     const reports = recentCommands.map((data) => decodeEntry(data).control)
       .filter((control) => control?.type === "checksum");
-    const complete = [...new Set(reports.map(({ index }) => index))]
-      .map((index) => reports.filter((report) => report.index === index))
+    const complete = [...Map.groupBy(reports, ({ index }) => index).values()]
       .findLast((check) => check.length === left.length);
     return complete !== undefined &&
       tally(complete, voters.length).type === "open";

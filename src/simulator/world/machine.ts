@@ -195,8 +195,7 @@ export class WatchedMachine
   /** Blocks all further `apply` calls until {@linkcode heal} (H20). */
   hang(): void {
     if (this.#isSpared || this.#hang !== undefined) return;
-    let end = () => {};
-    const over = new Promise<void>((resolve) => end = resolve);
+    const { promise: over, resolve: end } = Promise.withResolvers<void>();
     this.#hang = { over, end };
   }
 

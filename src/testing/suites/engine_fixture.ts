@@ -121,7 +121,5 @@ export async function listRows(
   kv: OrderedKv,
   range: RowRange,
 ): Promise<KvRow[]> {
-  const rows: KvRow[] = [];
-  for await (const row of kv.list(range)) rows.push(row);
-  return rows;
+  return await Array.fromAsync(kv.list(range));
 }

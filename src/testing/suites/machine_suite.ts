@@ -456,10 +456,7 @@ async function readSnapshot(
 }
 
 async function drain(source: SnapshotSource): Promise<Uint8Array[]> {
-  const chunks: Uint8Array[] = [];
-  for await (const chunk of source.chunks()) {
-    chunks.push(copyBytes(chunk));
-  }
+  const chunks = await Array.fromAsync(source.chunks(), copyBytes);
   source.release?.();
   return chunks;
 }

@@ -2,7 +2,6 @@
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { it } from "node:test";
 import { adminApp } from "@balsa/raft/admin";
-import { withResolvers } from "../../../src/util/tasks.ts";
 import {
   assertRefused,
   call,
@@ -55,7 +54,7 @@ it("a purge names a member that restarts meanwhile", () =>
   withHosts(3, async (hosts) => {
     const all = await hosts.startAll();
     const [app] = all.map(({ host }) => adminApp(host, { token: TOKEN }));
-    const reached = withResolvers();
+    const reached = Promise.withResolvers<void>();
     present(hosts.disks.get(3)).purge = () => {
       reached.resolve();
       return new Promise(() => {});
@@ -155,7 +154,7 @@ it("a purge fails while a host still stores a deleted group", () =>
     await until(() => all.every(({ host }) => host.groups().includes(group)));
     const disk = present(hosts.disks.get(2));
     const destroy = disk.destroyGroup.bind(disk);
-    const gate = withResolvers();
+    const gate = Promise.withResolvers<void>();
     disk.destroyGroup = (id) => gate.promise.then(() => destroy(id));
     try {
       await all[0].catalog.delete("gone");

@@ -17,7 +17,7 @@ import {
 } from "../../../src/codec/backup_format.ts";
 import { findCatalog } from "../../../src/catalog/host_catalog.ts";
 import { joinBytes } from "../../../src/util/bytes.ts";
-import { noop, withResolvers } from "../../../src/util/tasks.ts";
+import { noop } from "../../../src/util/tasks.ts";
 import {
   addressOf,
   has,
@@ -675,7 +675,7 @@ describe("catalog.create() with a backup", () => {
     withHosts(3, async (hosts) => {
       const [first, ...others] = await hosts.startAll();
       const bytes = await backUpWithKey(await first.catalog.create("a"), "key");
-      const { promise, resolve } = withResolvers();
+      const { promise, resolve } = Promise.withResolvers<void>();
       const restore = ({ catalog }: typeof first) =>
         catalog.create("b", {
           backup: stream(bytes, promise),

@@ -2,14 +2,13 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { describe, it } from "node:test";
 import { startTestCluster } from "@balsa/raft/testing";
-import { type Resolvers, withResolvers } from "../../../src/util/tasks.ts";
 import { listJson, operate } from "../../support/cli/operator.ts";
 import { withVirtualTime } from "../../support/host/virtual_time.ts";
 import { newMails } from "../../support/machines/define/mails.ts";
 import { present } from "../../support/present.ts";
 import { until } from "../../support/waiting.ts";
 
-interface Attempt extends Resolvers<boolean> {
+interface Attempt extends PromiseWithResolvers<boolean> {
   readonly signal: AbortSignal;
 }
 
@@ -20,7 +19,7 @@ async function startService() {
   const work = (id: number) =>
     void cluster.member(id).work({
       sendMail(_, { signal }) {
-        const attempt = { ...withResolvers<boolean>(), signal };
+        const attempt = { ...Promise.withResolvers<boolean>(), signal };
         attempts.push(attempt);
         return attempt.promise;
       },

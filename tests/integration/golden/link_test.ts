@@ -13,7 +13,6 @@ import {
 } from "@balsa/raft/transports/link";
 import { encodeRawFrame } from "../../../src/codec/wire.ts";
 import { fromHex, toHex } from "../../../src/util/bytes.ts";
-import { withResolvers } from "../../../src/util/tasks.ts";
 import { until } from "../../support/waiting.ts";
 
 /** Delivers `input`, and records what the host writes. */
@@ -21,7 +20,7 @@ class Script implements ByteChannel {
   readonly remote = "peer";
   written = "";
   readonly #input: Uint8Array[];
-  readonly #ended = withResolvers<null>();
+  readonly #ended = Promise.withResolvers<null>();
 
   constructor(...input: string[]) {
     this.#input = input.map(fromHex);
@@ -70,7 +69,7 @@ it("responds over createTransport to the handshake, a ping and a request of 0.1.
   );
   const outbound = new Script(frame(ACCEPT, [1, null, "0f"]));
   const unused = [outbound];
-  const listening = withResolvers<ListenEvents>();
+  const listening = Promise.withResolvers<ListenEvents>();
   const transport = createTransport({
     dial: () => Promise.resolve(unused.pop() ?? new Script()),
     listen(_, events) {

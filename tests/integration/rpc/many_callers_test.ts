@@ -11,7 +11,6 @@ import { TURN_MS } from "../../../src/host/limits/turn_budget.ts";
 import { MAX_HELD_BYTES, STALLED_MS } from "../../../src/rpc/large_bodies.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
 import { MAX_PIPELINED } from "../../../src/rpc/node_connections.ts";
-import { withResolvers } from "../../../src/util/tasks.ts";
 import { busiestTurn } from "../../support/host/turns.ts";
 import { memberAt, withWorld, type World } from "../../support/host/world.ts";
 import { present } from "../../support/present.ts";
@@ -113,7 +112,7 @@ describe("large responses", () => {
 
 it("Large requests share a limit until their calls end", () =>
   withWorld(1, async (world) => {
-    const authorized = withResolvers();
+    const authorized = Promise.withResolvers<void>();
     const { post } = await start(world, authorized.promise);
     const send = async (length: number) =>
       (await post("length", "x".repeat(length))).status;

@@ -12,7 +12,6 @@ import {
 import { drainable, shutDownOnSignal } from "@balsa/raft/member";
 import { Hono } from "hono";
 import { beginDrain } from "../../../src/member/drainable.ts";
-import { withResolvers } from "../../../src/util/tasks.ts";
 import { parseAddress } from "../../../transports/link/channel.ts";
 import { startNativeServer } from "../../support/native_server.ts";
 import { freeAddress } from "../../support/ports.ts";
@@ -89,7 +88,7 @@ describe("shutDownOnSignal() with the runtime's server", () => {
     withService(async (service) => {
       const upload = (text: string) =>
         service.connect().send(post("/own", call(text)).slice(0, -1));
-      const closing = withResolvers<void>();
+      const closing = Promise.withResolvers<void>();
       const options = { drainMs: 0, close: () => closing.resolve() };
       const shutDown = prepare(service, options);
       const first = upload("first");

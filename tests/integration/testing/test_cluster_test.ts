@@ -10,7 +10,6 @@ import * as z from "zod";
 import { defineMachine, RaftError } from "../../../mod.ts";
 import { KvMachine } from "../../../src/machines/kv/mod.ts";
 import { startTestCluster } from "../../../src/testing/mod.ts";
-import { withResolvers } from "../../../src/util/tasks.ts";
 import { until } from "../../support/waiting.ts";
 
 const MINUTE = 60_000;
@@ -280,7 +279,7 @@ describe("startTestCluster", () => {
   });
 
   it("fires a timer that a follower has applied before the leader", async () => {
-    const gate = withResolvers();
+    const gate = Promise.withResolvers<void>();
     class Bell {
       command = z.string();
       isSlow = false;

@@ -2,7 +2,6 @@
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { after, before, describe, it, mock } from "node:test";
 import { fetchWithCa } from "../../../src/http/fetch_with_ca.ts";
-import { withResolvers } from "../../../src/util/tasks.ts";
 import {
   listen,
   type TestServer,
@@ -73,8 +72,8 @@ describe("fetchWithCa()", () => {
           .text();
       await send();
       const [arrived, released] = [
-        withResolvers(),
-        withResolvers(),
+        Promise.withResolvers<void>(),
+        Promise.withResolvers<void>(),
       ];
       const hold = async () => {
         arrived.resolve();

@@ -530,18 +530,6 @@ describe("Module graph", () => {
   });
 });
 
-describe("The library", () => {
-  // The compiler accepts these, and the tests on Node do not reach every line.
-  it("uses no static methods that are missing in Node 20, except for SQLite", () => {
-    const newer =
-      /\b(?:Array\.fromAsync|Error\.isError|Iterator\.from|(?:Map|Object)\.groupBy|Promise\.(?:try|withResolvers)|RegExp\.escape)[(<]/;
-    const users = globSync(["mod.ts", "{src,storage,transports}/**/*.ts"])
-      .filter((path) => !/^src.sqlite\b/.test(path))
-      .filter((path) => readCodeLines(path).some((line) => newer.test(line)));
-    assertEquals(users, []);
-  });
-});
-
 describe("HostEngine", () => {
   before(load);
 
@@ -678,6 +666,16 @@ describe("A program", () => {
     ]);
   });
 
+  // The compiler accepts these, and the tests run only in a current browser.
+  it("needs no methods that older browsers lack if it imports the client", () => {
+    const newer =
+      /\b(?:AbortSignal\.any|Array\.fromAsync|Error\.isError|Iterator\.from|(?:Map|Object)\.groupBy|Promise\.(?:try|withResolvers)|RegExp\.escape)[(<]|\.(?:getOrInsert\w*|(?:from|to)(?:Base64|Hex)|difference|intersection|union|is(?:Subset|Superset)Of|toArray)\(/;
+    const users = [...loadedBy(graph, "src/rpc/client.ts")]
+      .filter((path) => path.startsWith("src/"))
+      .filter((path) => readCodeLines(path).some((line) => newer.test(line)));
+    assertEquals(users, []);
+  });
+
   it("does not load the simulator if it imports testing", () => {
     const loaded = [...loadedBy(graph, "src/testing/mod.ts")];
     assert(loaded.includes("src/testing/test_cluster.ts"));
@@ -801,11 +799,12 @@ describe("Outgoing TLS connections", () => {
   });
 
   it("of node:https and ws are never opened on Deno", () => {
-    const clients = findSources(/(?:from |\()"(?:node:https|ws)"/);
+    const clients = findSources(
+      /(?:from |\()"(?:node:https|ws)"(?<!\{ WebSocketServer \} from "ws")/,
+    );
     assert(clients.length > 0);
-    // On Deno, `httpsOptions` throws, and there is a global WebSocket.
-    const isSafe = /httpsOptions\(|"WebSocket" in globalThis\s+\? undefined/;
-    const wrong = clients.filter(({ text }) => !isSafe.test(text));
+    // On Deno, `httpsOptions` throws.
+    const wrong = clients.filter(({ text }) => !text.includes("httpsOptions("));
     assertEquals(wrong.map(({ path }) => path), []);
   });
 });

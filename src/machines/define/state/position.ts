@@ -13,7 +13,6 @@
 import { HashPair } from "../../../codec/hash.ts";
 import { seal, unseal } from "../../../codec/seal.ts";
 import { HandlerError } from "../../../contracts/named_calls.ts";
-import { fromBase64, toBase64 } from "../../../util/bytes.ts";
 import { MAX_KEY_LENGTH } from "../store/keys.ts";
 
 /**
@@ -33,6 +32,7 @@ const MIN_PADDED_BYTES = 128;
 const PADDING = 0xff;
 
 const UTF8 = new TextEncoder();
+const BASE64_URL = { alphabet: "base64url", omitPadding: true } as const;
 
 /** Returns text that is safe in a URL or a header. */
 export function encryptPosition(
@@ -41,7 +41,7 @@ export function encryptPosition(
   entry: string,
 ): string {
   const context = UTF8.encode(JSON.stringify(scope));
-  return toBase64Url(seal(secret, context, padEntry(entry)));
+  return seal(secret, context, padEntry(entry)).toBase64(BASE64_URL);
 }
 
 /** Returns the entry, or `undefined` if `position` is not valid in this scope. */
@@ -52,16 +52,11 @@ export function decryptPosition(
 ): string | undefined {
   if (!isPlausible(position) || position.length % 4 === 1) return undefined;
   if (!/^[\w-]+$/.test(position)) return undefined;
-  const sealed = fromBase64(position.replaceAll("-", "+").replaceAll("_", "/"));
+  const sealed = Uint8Array.fromBase64(position, BASE64_URL);
   // The last character has spare bits, which decoding ignores.
-  if (toBase64Url(sealed) !== position) return undefined;
+  if (sealed.toBase64(BASE64_URL) !== position) return undefined;
   const padded = unseal(secret, UTF8.encode(JSON.stringify(scope)), sealed);
   return padded && unpadEntry(padded);
-}
-
-function toBase64Url(bytes: Uint8Array): string {
-  return toBase64(bytes).replaceAll("+", "-").replaceAll("/", "_")
-    .replaceAll("=", "");
 }
 
 /**

@@ -1,7 +1,6 @@
 /** Tests a member whose oldest configuration lists only itself, as after a restore. */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { withResolvers } from "../../../../src/util/tasks.ts";
 import { Journal } from "../../../support/host/machines.ts";
 import {
   memberAt,
@@ -31,7 +30,7 @@ async function restartSlowly(world: World, { isOldCopy = false } = {}) {
   await write(world, await world.leader(members), ["c"]);
   await world.crash(1);
   if (isOldCopy) putBack();
-  const reads = withResolvers();
+  const reads = Promise.withResolvers<void>();
   const storage = disk.storage();
   disk.tailCount = 1;
   let isStarted = false;
