@@ -8,7 +8,7 @@ import {
   type WebSocketTransportOptions,
 } from "@balsa/raft/transports/websocket";
 // @ts-types="@types/ws"
-import { WebSocket, WebSocketServer } from "ws";
+import { WebSocketServer } from "ws";
 
 /** This transport has no listener, so a server hands it the accepted sockets. */
 export async function listenForWebSockets(
@@ -19,13 +19,7 @@ export async function listenForWebSockets(
   const { hostname, port } = parseListenAddress(address);
   await once(server.listen(port, hostname), "listening");
 
-  const transport = new WebSocketTransport({
-    ...options,
-    // Prefer the built-in client: on Deno, `ws` accepts forged certificates.
-    connect: "WebSocket" in globalThis
-      ? undefined
-      : (url) => new WebSocket(url),
-  });
+  const transport = new WebSocketTransport(options);
   new WebSocketServer({
     server,
     maxPayload: MAX_MESSAGE_BYTES,

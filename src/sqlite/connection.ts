@@ -11,7 +11,7 @@ import {
   NO_TEMP_FOLDER_REASON,
 } from "../../storage/node/sqlite_temp.ts";
 import { quoteName } from "../codec/sql_text.ts";
-import { messageOf, RaftError } from "../contracts/errors.ts";
+import { messageOf } from "../contracts/errors.ts";
 import { isObject } from "../util/is_object.ts";
 import { closedError } from "./files.ts";
 import { type Effects, ForeignKeys } from "./foreign_keys.ts";
@@ -44,10 +44,10 @@ export type SqlOutcome = { readonly value: unknown } | {
 
 export type ConnectionOptions = Pick<DatabaseOptions, "extensions" | "setup">;
 
-/** Node 24 methods that are missing from Deno 2.9's type declarations. */
+/** Methods that are missing from Deno 2.9's type declarations. */
 interface NewerMethods {
-  enableDefensive?(isActive: boolean): void;
-  setAuthorizer?(
+  enableDefensive(isActive: boolean): void;
+  setAuthorizer(
     callback: (action: number, ...names: [Name, Name, Name, Name]) => number,
   ): void;
 }
@@ -97,24 +97,18 @@ export class Connection {
     { extensions = [], setup }: ConnectionOptions,
   ) {
     this.#isReader = mode === "read";
-    const database: DatabaseSync & NewerMethods = new DatabaseSync(path, {
+    const database = new DatabaseSync(path, {
       readOnly: this.#isReader,
       // This enables only the C function, not `load_extension()` in SQL.
       allowExtension: extensions.length > 0,
       // SQLite's own default, on which existing triggers and views rely.
       enableDoubleQuotedStringLiterals: true,
-    });
+    }) as DatabaseSync & NewerMethods;
     this.#database = database;
     try {
-      if (typeof database.setAuthorizer !== "function") {
-        throw new RaftError(
-          "unsupported",
-          "Cannot open the database: node:sqlite does not support setAuthorizer. Use Node 24.10 or later, or a current Deno or Bun",
-        );
-      }
       // Runtimes differ in whether SQL may write to the internal tables of
       // FTS5.
-      database.enableDefensive?.(true);
+      database.enableDefensive(true);
       if (mode === "write") {
         for (const pragma of WRITER_PRAGMAS) database.exec(`PRAGMA ${pragma}`);
       }
@@ -246,7 +240,7 @@ export class Connection {
   declareVirtualTable(name: string, sql: string): void {
     // The placeholder refuses a duplicate name, and raises the schema version.
     this.control(`CREATE VIEW ${quoteName(name)} AS SELECT 1`);
-    this.#database.enableDefensive?.(false);
+    this.#database.enableDefensive(false);
     try {
       this.#database.exec("PRAGMA writable_schema = ON");
       this.query(
@@ -255,7 +249,7 @@ export class Connection {
         name,
       );
     } finally {
-      this.#database.enableDefensive?.(true);
+      this.#database.enableDefensive(true);
       this.#database.exec("PRAGMA writable_schema = RESET");
     }
     const { failure } = this;

@@ -1,6 +1,6 @@
 /**
  * A highly available SQLite database with serializable transactions, on Deno,
- * Bun and Node 24. The group replicates the changed pages instead of the SQL.
+ * Bun and Node. The group replicates the changed pages instead of the SQL.
  *
  * This entry point is **experimental**: its API and its data formats may change
  * in any release.
@@ -81,8 +81,7 @@ const OPTIONS = z.object({
  * `adminApp` and `shutDownOnSignal`.
  * @throws {TypeError | RangeError} If an option is invalid, or if the file in
  * `importFrom` is refused.
- * @throws {RaftError} The codes of `startMember`, or `unsupported` before Node
- * 24.10.
+ * @throws {RaftError} The codes of `startMember`.
  * @experimental
  *
  * @example Create a table and query it

@@ -56,7 +56,8 @@ export interface JoinedSignal {
  * Returns a signal that aborts as soon as any of the given signals does.
  *
  * Use this instead of `AbortSignal.any` for callers' signals, which may live as
- * long as the process: on Node 20, each call of `any` leaks memory into them.
+ * long as the process: they would retain each result of `any` that still has a
+ * listener. Also, some browsers that run the client have no `any`.
  */
 export function joinSignals(
   ...signals: readonly (AbortSignal | undefined)[]

@@ -21,23 +21,18 @@ const Resource = isWorkerd()
   ? undefined
   : builtinModule<AsyncHooks>("node:async_hooks")?.AsyncResource;
 
-/** Captures the current context, without enabling Node 20's promise hooks. */
+/** Captures the current context. */
 export function captureContext(): RunInContext {
   if (Resource === undefined) return (work) => work();
   const resource = new Resource("Balsa");
   return (work) => resource.runInAsyncScope(work);
 }
 
-/** No documented API creates an empty context, so this one stands in for it. */
-const runInModuleContext = captureContext();
-
-/** Runs `work`, and all that it starts, outside any caller's context. */
-export function runDetached<T>(work: () => T): T {
-  // Deno needs no new resource, and takes a microsecond to create one.
-  if ("Deno" in globalThis) return runInModuleContext(work);
-  // Node 20 keeps stores on the resource, where an `enterWith` would last forever.
-  return runInModuleContext(() => captureContext()(work));
-}
+/**
+ * Runs `work`, and all that it starts, outside any caller's context. No documented
+ * API creates an empty context, so that of this module stands in for it.
+ */
+export const runDetached: RunInContext = captureContext();
 
 /** Returns a clock whose callbacks neither see nor retain a caller's context. */
 export function detachClock(clock: Clock): Clock {

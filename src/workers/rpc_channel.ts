@@ -334,8 +334,7 @@ function uncopyable(cause: unknown): TypeError {
 function pack(error: unknown): ClonedError {
   if (!isRaftError(error)) {
     const message = messageOf(error);
-    // Node 20 would copy a DOMException as an empty object. On Deno, the copy
-    // has a message that `unpack` cannot change.
+    // The copy of a DOMException has a message that `unpack` cannot change.
     const cause = error instanceof DOMException ? new Error(message) : error;
     return { type: "other", message, cause };
   }

@@ -1,6 +1,6 @@
 /**
- * A storage engine backed by SQLite: `node:sqlite` on Deno and on Node 22.13 or
- * later, `bun:sqlite` on Bun, or a custom driver.
+ * A storage engine backed by SQLite: `node:sqlite` on Deno and Node,
+ * `bun:sqlite` on Bun, or a custom driver.
  *
  * The database is in WAL mode with `synchronous=FULL`: a commit that has
  * resolved survives a power loss. A lock beside the file keeps other members

@@ -87,7 +87,7 @@ export function runtimeDriver(): (path: string) => SqliteDatabase {
   }
   throw new RaftError(
     "unsupported",
-    "Cannot open a database: this runtime has no SQLite; use a newer runtime or pass a driver",
+    "Cannot open a database: this runtime has no SQLite; pass a driver",
   );
 }
 

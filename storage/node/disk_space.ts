@@ -27,7 +27,7 @@ export function createSpaceReader(): (path: string) => DiskSpace {
   const units = new Map<string, number>();
   return (path) => {
     const stats: fs.StatsFs & { frsize?: number } = fs.statfsSync(path);
-    // Older versions of Node have no `frsize`, and Deno's is a copy of `bsize`.
+    // Deno's `frsize` is a copy of `bsize`.
     const reported = "Deno" in globalThis ? undefined : stats.frsize;
     const unit = reported || units.get(path) || findUnit(path, stats.bsize);
     units.set(path, unit);

@@ -29,8 +29,8 @@ import { authorizedAddress, withToken } from "./token.ts";
  */
 export interface WebSocketTransportOptions extends Omit<LinkOptions, "listen"> {
   /**
-   * Opens a socket to a peer. Default: the global `WebSocket`. Node 20 has none,
-   * so use the package `ws` there. On Deno, `ws` accepts forged certificates.
+   * Opens a socket to a peer. Default: the global `WebSocket`. Do not use the
+   * package `ws` on Deno, where it accepts forged certificates.
    */
   readonly connect?: ConnectWebSocket | undefined;
   /**
@@ -107,8 +107,7 @@ export class WebSocketTransport extends LinkTransport {
   /**
    * Creates a transport.
    *
-   * @throws {TypeError} If an option is unknown or of the wrong type, or if there
-   * is neither `connect` nor a global `WebSocket`.
+   * @throws {TypeError} If an option is unknown or of the wrong type.
    * @throws {RangeError} If an option is out of range, or if there is neither
    * `secret` nor `insecure`.
    */
@@ -116,7 +115,7 @@ export class WebSocketTransport extends LinkTransport {
     const parsed = parseOptions(CONFIGURING, OPTIONS, options);
     const config = resolveLinkOptions(parsed);
     requireSecret(config, parsed.insecure);
-    const connect = parsed.connect ?? globalConnect();
+    const connect = parsed.connect ?? connectGlobally;
     const sockets = new WebSockets(
       (address, signal) =>
         connect(withToken(address, config.secrets?.()[0]), signal),
@@ -182,14 +181,7 @@ export class WebSocketTransport extends LinkTransport {
   }
 }
 
-function globalConnect(): ConnectWebSocket {
-  if (typeof WebSocket === "function") {
-    return (url) => {
-      if (!("Bun" in globalThis)) refuseProxy(new URL(url));
-      return new WebSocket(url);
-    };
-  }
-  throw new TypeError(
-    `${CONFIGURING}: this runtime has no global WebSocket. Use Node 22 or later, or import WebSocket from the package "ws" and pass \`connect: (url) => new WebSocket(url)\``,
-  );
+function connectGlobally(url: string): WebSocket {
+  if (!("Bun" in globalThis)) refuseProxy(new URL(url));
+  return new WebSocket(url);
 }

@@ -153,8 +153,7 @@ function createHttp1Server(
   connections: ClientConnections,
   { serveWebSocket }: HttpOptions,
 ): Server {
-  // The types of Node 20 do not know this option.
-  const upgrades: object | undefined = serveWebSocket &&
+  const upgrades = serveWebSocket &&
     { shouldUpgradeCallback: wantsWebSocket };
   const http = createHttpServer(
     (request, { incoming: { socket }, outgoing }) => {

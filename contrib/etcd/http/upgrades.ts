@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { Buffer } from "node:buffer";
+import type { Buffer } from "node:buffer";
 import type { IncomingMessage, Server } from "node:http";
 import type { Socket } from "node:net";
 import type { ClientConnections } from "./connections.ts";
@@ -15,7 +15,7 @@ export type UpgradeHandler = (
   head: Buffer,
 ) => void;
 
-/** Hands WebSockets to `serveWebSocket`, and refuses other upgrades. */
+/** Hands the upgrades that {@linkcode wantsWebSocket} accepts to `serveWebSocket`. */
 export function handleUpgrades(
   http: Server,
   serveWebSocket: UpgradeHandler,
@@ -26,36 +26,12 @@ export function handleUpgrades(
     if (!connections.isIdle(socket) || connections.distrusts.has(socket)) {
       return void socket.destroy();
     }
-    if (wantsWebSocket(request)) {
-      connections.forget(socket);
-      return serveWebSocket(request, socket, head);
-    }
-    socket.unshift(Buffer.concat([withoutUpgrade(request), head]));
-    http.emit("connection", socket);
+    connections.forget(socket);
+    serveWebSocket(request, socket, head);
   });
 }
 
+/** Clients such as Java's offer HTTP/2 in ordinary requests, which is ignored. */
 export function wantsWebSocket({ headers }: IncomingMessage): boolean {
   return headers.upgrade?.toLowerCase() === "websocket";
-}
-
-/**
- * Encodes the head of a request without its offer to upgrade. Clients such as
- * Java's offer HTTP/2 in ordinary requests, and Node 20 has no
- * `shouldUpgradeCallback` to refuse that.
- */
-function withoutUpgrade(request: IncomingMessage): Buffer {
-  const { httpVersion, method, rawHeaders, url } = request;
-  const lines = rawHeaders.flatMap((name, at) =>
-    at % 2 === 1 || name.toLowerCase() === "upgrade"
-      ? []
-      : `${name}: ${rawHeaders[at + 1]}\r\n`
-  );
-  const start = `${method} ${url} HTTP/${httpVersion}\r\n`;
-  // `Connection: close` keeps a client from repeating the upgrade on this
-  // socket.
-  return Buffer.from(
-    `${start}${lines.join("")}Connection: close\r\n\r\n`,
-    "latin1",
-  );
 }

@@ -108,32 +108,22 @@ describe("the limit of a call", () => {
 });
 
 describe("the time of a call", () => {
-  const idle = () => ({ system: 0, user: 0 });
-  const cases = {
-    "while other threads compute": { threadCpuUsage: idle },
-    "on a runtime that measures only the process": {
-      cpuUsage: idle,
-      threadCpuUsage: undefined,
-    },
-  };
-  for (const [situation, usage] of Object.entries(cases)) {
-    it(`does not count against 80 lookups that are paused again and again ${situation}`, () =>
-      withWallClock((clock) => {
-        Object.assign(process, usage);
-        const leader = start((pauseMs, read) => {
-          for (let at = 0; at < 80; at++) {
-            if (at % 20 === 10) clock.now += pauseMs;
-            assert(read());
-          }
-        });
-        limitTime(leader.machine);
-        for (const pauseMs of [150, 1_300]) {
-          leader.ask("ask", pauseMs);
-          leader.call("work", pauseMs);
+  it("does not count against 80 lookups that are paused again and again while other threads compute", () =>
+    withWallClock((clock) => {
+      process.threadCpuUsage = () => ({ system: 0, user: 0 });
+      const leader = start((pauseMs, read) => {
+        for (let at = 0; at < 80; at++) {
+          if (at % 20 === 10) clock.now += pauseMs;
+          assert(read());
         }
-        assertEquals(leader.problems, []);
-      }));
-  }
+      });
+      limitTime(leader.machine);
+      for (const pauseMs of [150, 1_300]) {
+        leader.ask("ask", pauseMs);
+        leader.call("work", pauseMs);
+      }
+      assertEquals(leader.problems, []);
+    }));
 
   it("is listed if the handler computes for long without touching the state", () =>
     withWallClock((clock) => {
