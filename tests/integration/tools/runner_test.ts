@@ -118,6 +118,21 @@ describe("the lists of test files", () => {
     assertStringIncludes(`${stdout}`, `"failed":1`);
   });
 
+  it("refuse an old Node before they run a test on it", () => {
+    const PATH = temporaryDirectory();
+    writeFileSync(join(PATH, "node"), "#!/bin/sh\necho v8.17.0", {
+      mode: 0o755,
+    });
+    for (const suite of ["node", "e2e"]) {
+      const { status, stderr } = spawnSync(process.execPath, [
+        ...["run", "-A", "tests/support/runner/run_tests.ts", suite],
+        suite === "node" ? "tests/unit/util" : "tests/e2e/leaks",
+      ], { env: { ...process.env, PATH } });
+      assertEquals(status, 2);
+      assertStringIncludes(`${stderr}`, "or later, but the PATH has 8.17.0");
+    }
+  });
+
   // A renamed folder would otherwise silently stop running on Bun and Node.
   it("name only folders with tests that Bun and Node can run", () => {
     const empty = RUNTIME_FOLDERS.filter((folder) =>

@@ -488,11 +488,8 @@ describe("RaftGroup in a worker", () => {
       const { cause, code, message } = await list.closed;
       assertEquals(code, "machineFailed");
       assertStringIncludes(message, "no room");
-      // Node 20 copies a DOMException as an empty object.
-      if (command === "throw") {
-        assert(cause instanceof Error);
-        assertEquals(cause.message, "no room");
-      }
+      assert(cause instanceof Error);
+      assertEquals(cause.message, "no room");
       await host.stop();
     }
   });

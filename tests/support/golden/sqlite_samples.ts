@@ -1,5 +1,5 @@
 /**
- * The samples that need SQLite, which Node 20 does not have.
+ * The samples that need SQLite.
  *
  * @module
  */

@@ -22,8 +22,6 @@ import { redactUrls } from "../../../src/util/redact.ts";
 import { noop } from "../../../src/util/tasks.ts";
 import { type Shape, TEXTS, times } from "./values.ts";
 
-type Cleanups = Pick<AsyncDisposableStack, "defer">;
-
 export interface Target {
   readonly name: string;
   /** Each part of it is replaced by each of the `shapes`. */
@@ -250,7 +248,7 @@ function routeTargets(name: string, app: Hono, routes: Route[]): Target[] {
   });
 }
 
-async function machineTargets(stack: Cleanups): Promise<Target[]> {
+async function machineTargets(stack: AsyncDisposableStack): Promise<Target[]> {
   const member = await startMember({
     ...hostOptions(),
     id: 1,
@@ -349,7 +347,7 @@ function fillLease(count: number): void {
   );
 }
 
-async function kvTargets(stack: Cleanups): Promise<Target[]> {
+async function kvTargets(stack: AsyncDisposableStack): Promise<Target[]> {
   const host = await RaftHost.start({
     ...hostOptions(),
     deployment: "kv",
@@ -387,7 +385,7 @@ async function kvTargets(stack: Cleanups): Promise<Target[]> {
 }
 
 export async function startTargets(
-  stack: Cleanups,
+  stack: AsyncDisposableStack,
 ): Promise<Target[]> {
   return [
     ...await machineTargets(stack),

@@ -7,6 +7,7 @@
 import { spawnSync } from "node:child_process";
 import process from "node:process";
 import { isMet, type Prerequisite, requires } from "../requires.ts";
+import { requireNode } from "./node_version.ts";
 
 const DEBIAN_PACKAGES = new Map<Prerequisite, string>([
   ["browser", "chromium"],
@@ -24,6 +25,7 @@ function runApt(...args: string[]): void {
   console.warn(`Cannot run apt-get ${args[0]}: ${error?.message ?? stderr}`);
 }
 
+requireNode();
 const missing = [...DEBIAN_PACKAGES]
   .filter(([prerequisite]) => !isMet(prerequisite))
   .map(([, name]) => name);

@@ -40,7 +40,11 @@ export function formatCounts({ passed, failed, skipped }: Counts): string {
 
 /** Counts the tests in a JUnit report of Deno, Bun or Node, without the sentinel. */
 export function countTests(xml: string): Counts {
-  const cases = parseCases(xml).filter(({ name }) => name !== SENTINEL);
+  const cases = parseCases(xml).filter(({ name }) => name !== SENTINEL)
+    // If a filter matches nothing, Node reports the batch itself as a passed test.
+    .filter(({ name, result }) =>
+      result !== "passed" || !name.endsWith("_test.mts")
+    );
   // Deno also lists each suite as a case, and names its tests "suite > test".
   const suites = new Set(
     cases.flatMap(({ name }) =>

@@ -6,17 +6,23 @@
  *
  * @module
  */
-import { readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import { statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
 import { pathToFileURL } from "node:url";
 import { chooseConfig } from "../../../tools/choose_config.ts";
-import { bundle, findBun, run } from "../../../tools/programs.ts";
-import { setUpBun } from "../../../tools/set_up_bun.ts";
+import { fillNodeModules } from "../../../tools/node_modules.ts";
+import { findBun } from "../../../tools/programs.ts";
 import { temporaryDirectory } from "../temporary_directory.ts";
 import { CORES, type Job, runJobs } from "./jobs.ts";
+import { requireNode } from "./node_version.ts";
 import { type Counts, NO_COUNTS } from "./report.ts";
-import { findBatch, type Runtime, SIMULATOR_RUNS } from "./tiers.ts";
+import {
+  findBatch,
+  mayStartNode,
+  type Runtime,
+  SIMULATOR_RUNS,
+} from "./tiers.ts";
 
 /** Options of {@linkcode runTests}. */
 export interface TestOptions {
@@ -36,7 +42,6 @@ interface Batch {
 
 /** Prepares a runtime, and returns the function that builds its commands. */
 type Runner = (
-  batches: readonly Batch[],
   scratch: string,
   flags: readonly string[],
 ) => (batch: Batch) => Pick<Job, "command" | "env">;
@@ -49,11 +54,10 @@ const CONCURRENCY = Math.min(2 * CORES, 12);
 
 const FILTER_FLAG = /^(?:--filter|--test-name-pattern|-t)=/;
 
-/** The version that `deno bundle` runs. */
-const ESBUILD = "esbuild@0.25.5";
+const NODE_HOOKS = import.meta.resolve("./node_hooks.ts");
 
 const RUNNERS: Readonly<Record<Runtime, Runner>> = {
-  deno: (_batches, _scratch, flags) => ({ module, report }) => ({
+  deno: (_scratch, flags) => ({ module, report }) => ({
     command: [
       // `deno task check` checks the types.
       ...[process.execPath, "test", "-A", "--no-check", "-c", chooseConfig()],
@@ -61,8 +65,8 @@ const RUNNERS: Readonly<Record<Runtime, Runner>> = {
     ],
   }),
 
-  bun(_batches, scratch, flags) {
-    setUpBun();
+  bun(scratch, flags) {
+    fillNodeModules();
     const bun = findBun();
     return ({ module, report }) => ({
       command: [
@@ -74,27 +78,17 @@ const RUNNERS: Readonly<Record<Runtime, Runner>> = {
     });
   },
 
-  node(batches, scratch, flags) {
-    // Node 20 cannot load TypeScript, and is missing `Set` methods that the
-    // real @std/assert calls.
-    writeFileSync(join(scratch, "package.json"), `{ "type": "module" }`);
-    bundle(
-      ...[
-        "--config=deno.offline.json",
-        "--code-splitting",
-        "--external=cloudflare:workers",
-        "--sourcemap=inline",
-      ],
-      ...[`--outdir=${scratch}`, ...batches.map(({ module }) => module)],
-    );
-    lowerUsing(scratch);
+  node(scratch, flags) {
+    fillNodeModules();
     return ({ module, report }) => ({
       command: [
-        ...["node", "--enable-source-maps", "--test"],
+        ...["node", `--import=${NODE_HOOKS}`, "--test"],
         ...["--test-reporter=spec", "--test-reporter-destination=stdout"],
         ...["--test-reporter=junit", `--test-reporter-destination=${report}`],
-        ...[...flags, module.replace(/\.ts$/, ".js")],
+        ...[...flags, module],
       ],
+      // The batches share the work of stripping types and compiling.
+      env: { NODE_COMPILE_CACHE: join(scratch, "compile_cache") },
     });
   },
 };
@@ -106,9 +100,10 @@ export async function runTests(
   { flags = [], env = {} }: TestOptions = {},
 ): Promise<Counts> {
   if (files.length === 0) return NO_COUNTS;
+  if (runtime === "node" || files.some(mayStartNode)) requireNode();
   const scratch = temporaryDirectory();
   const batches = writeBatches(runtime, files, scratch);
-  const buildCommand = RUNNERS[runtime](batches, scratch, flags);
+  const buildCommand = RUNNERS[runtime](scratch, flags);
   const jobs = batches.map((batch): Job => {
     const runner = buildCommand(batch);
     return {
@@ -120,25 +115,6 @@ export async function runTests(
     };
   });
   return await runJobs(jobs, CONCURRENCY);
-}
-
-/**
- * Rewrites the `using` declarations in the folder's bundles, because Node 20
- * cannot parse them and `deno bundle` has no option for a target. Nothing is
- * polyfilled, so a test still fails if the library needs a newer API.
- */
-function lowerUsing(folder: string): void {
-  const bundles = readdirSync(folder)
-    .filter((name) => name.endsWith(".js"))
-    .map((name) => join(folder, name))
-    .filter((file) =>
-      /\busing [\w$]+ (?:=|of) /.test(readFileSync(file, "utf8"))
-    );
-  if (bundles.length === 0) return;
-  run("npx", [
-    ...["-y", ESBUILD, "--supported:using=false", "--sourcemap=inline"],
-    ...["--allow-overwrite", `--outdir=${folder}`, ...bundles],
-  ]);
 }
 
 function writeBatches(
@@ -160,7 +136,7 @@ function writeBatches(
     .sort(([, a], [, b]) => sizeOf(b) - sizeOf(a))
     .sort(([a], [b]) => rankOf(a) - rankOf(b));
   return groups.map(([name, files], index) => {
-    const module = join(folder, `batch_${index}_test.ts`);
+    const module = join(folder, `batch_${index}_test.mts`);
     writeFileSync(module, generateModule(runtime, files));
     return { name, files, module, report: `${module}.xml` };
   });
@@ -168,7 +144,7 @@ function writeBatches(
 
 function generateModule(runtime: Runtime, files: readonly string[]): string {
   const sentinel = import.meta.resolve("./sentinel.ts");
-  // Node 20 starts to run tests at the first `await`, and may finish too early.
+  // Only Deno needs help to report a file that fails to load.
   const load = (url: URL) =>
     runtime === "deno"
       ? `await import("${url}").catch(reportLoadError);`

@@ -142,6 +142,11 @@ export function dependsOnRuntime(file: string): boolean {
   return RUNTIME_FOLDERS.some((folder) => file.startsWith(`${folder}/`));
 }
 
+/** Returns true if the file is in a tier whose tests start programs on Node. */
+export function mayStartNode(file: string): boolean {
+  return /(?:^|\/)tests\/(?:e2e|verify)\//.test(file);
+}
+
 /** Returns the paths whose test files share a process with this one. */
 export function findBatch(file: string): string {
   const folder = BATCH_FOLDER.exec(file)?.[0];

@@ -1,6 +1,6 @@
 /**
- * Measures the turns of the event loop. It reads `/proc`, because Node 20 has no
- * API for the CPU time of a thread.
+ * Measures the turns of the event loop. It reads `/proc`, because no runtime has
+ * an API for the time that a thread waits for a core.
  *
  * @module
  */

@@ -30,7 +30,7 @@ describe("A project that adds the git URL", () => {
       const project = await counterProject("counter.mts");
       const run = (script: string) => runIn(project, script);
       await writeFile(`${project}/package.json`, "{}");
-      await run(`${manager.toLowerCase()} add typescript@5 @types/node@24`);
+      await run(`${manager.toLowerCase()} add typescript@7 @types/node@26`);
       await run(installCommands(manager));
       await writeFile(`${project}/all.mts`, IMPORT_ALL);
       await run("node all.mts");

@@ -36,14 +36,7 @@ function* varyBody(sample: unknown): Generator<[string, Uint8Array]> {
 describe("The routes of rpcApp, adminApp and the KV example", () => {
   it("answer no body with status 500", () =>
     withVirtualTime(async () => {
-      // Node 20 has no AsyncDisposableStack.
-      const stops: (() => unknown)[] = [];
-      await using stack = {
-        defer: (stop: () => unknown) => stops.push(stop),
-        async [Symbol.asyncDispose]() {
-          for (const stop of stops) await stop();
-        },
-      };
+      await using stack = new AsyncDisposableStack();
       const failures: string[] = [];
       let refusedCount = 0;
       for (const { name, run, sample } of await startTargets(stack)) {

@@ -333,7 +333,7 @@ describe("withLock()", () => {
   });
 
   it("leaks nothing on the caller's signal", async () => {
-    // On Node 20, `signal` would keep some memory for each of these calls.
+    // `signal` would retain each result of `any` that has a listener.
     const any = mock.method(AbortSignal, "any");
     const { signal } = new AbortController();
     const added = mock.method(signal, "addEventListener");

@@ -2,7 +2,7 @@
  * Checks that the deployment recipes are safe and that their numbers fit.
  * ../../verify/docs/pages_test.ts runs them.
  */
-import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { globSync, readFileSync } from "node:fs";
 import { it } from "node:test";
 import { assert, assertEquals, assertExists } from "@std/assert";
 import { readServeConfig, type ServeConfig } from "../../../config/config.ts";
@@ -87,20 +87,12 @@ const MISTAKES = {
     /balsa-etcd serve(?=.* --(http|etcd) (?!127\.))(?!.*--http-tls-cert)/,
 };
 
-/** Node 20 has no `globSync`. */
-function listFolder(folder: string): string[] {
-  return readdirSync(folder).map((name) => `${folder}/${name}`);
-}
-
 it("the deployment pages show no unsafe commands", () => {
-  const pages = [
-    ...["deployment", "getting-started", "runbooks"].map((it) => `docs/${it}`),
-    "contrib/etcd/docs",
-  ].flatMap(listFolder).filter((path) => path.endsWith(".md")).concat(
-    ["contrib/etcd", ...listFolder("examples")]
-      .map((folder) => `${folder}/README.md`)
-      .filter(existsSync),
-  );
+  const pages = globSync([
+    "docs/{deployment,getting-started,runbooks}/*.md",
+    "contrib/etcd/docs/*.md",
+    "{contrib/etcd,examples/*}/README.md",
+  ]);
   assert(pages.includes("contrib/etcd/docs/running.md"));
   for (const path of pages) {
     const text = readFileSync(path, "utf8").replaceAll("\\\n", "");

@@ -6,11 +6,7 @@ import { KvMachine } from "@balsa/raft/machines/kv";
 import { memberList } from "../../support/etcd/client.ts";
 import { onOneMember, startHost } from "../../support/etcd/cluster.ts";
 
-/**
- * Sends a request. Returns everything that arrives until the connection ends.
- * On Node 20, `fetch` would wait forever if the server closes the connection
- * before the request is written.
- */
+/** Sends a request. Returns everything that arrives until the connection ends. */
 async function sendRawRequest(port: number): Promise<string> {
   const socket = connect(port, "127.0.0.1");
   let response = "";

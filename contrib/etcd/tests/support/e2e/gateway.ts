@@ -4,8 +4,6 @@
  * @module
  */
 import { assertEquals } from "@std/assert";
-import { type IncomingMessage, request as sendRequest } from "node:http";
-import { text as readText } from "node:stream/consumers";
 import {
   fetchWithCa,
   type FetchWithCaOptions,
@@ -52,21 +50,8 @@ async function post(
   body: string,
   options: FetchWithCaOptions,
 ): Promise<Reply> {
-  if (options.ca !== undefined) {
-    const response = await fetchWithCa(url, {
-      ...options,
-      method: "POST",
-      body,
-    });
-    return { status: response.status, text: await response.text() };
-  }
-  // On Node 20, the first `fetch` of a process never settles if the server closes
-  // the connection at once, as this port does until its member has joined.
-  const response = await new Promise<IncomingMessage>((resolve, reject) => {
-    const init = { method: "POST", headers: options.headers, agent: false };
-    sendRequest(url, init, resolve).on("error", reject).end(body);
-  });
-  return { status: response.statusCode ?? 0, text: await readText(response) };
+  const response = await fetchWithCa(url, { ...options, method: "POST", body });
+  return { status: response.status, text: await response.text() };
 }
 
 export async function put(
