@@ -51,11 +51,13 @@ export class Purges {
     const purge = {
       output: z.array(z.int()),
       changes: true,
-      run: (member: AnyGroup, request: StepRequest | null) => {
+      /** Returns the members that this one knows after its purge. */
+      run: async (member: AnyGroup, request: StepRequest | null) => {
         addCount(this.#running, member.group, 1);
-        return this.#purgeHere(member, request).finally(() =>
+        await this.#purgeHere(member, request).finally(() =>
           addCount(this.#running, member.group, -1)
         );
+        return memberIds(member);
       },
     };
     this.#purge = shareOperation<null, number[]>(view, "purge", {
@@ -157,15 +159,14 @@ export class Purges {
     });
   }
 
-  /** Returns the members that this one knows after its purge. */
   async #purgeHere(
     member: AnyGroup,
     request: StepRequest | null,
-  ): Promise<number[]> {
+  ): Promise<void> {
     const step = request?.step;
     if (step !== "finish") this.#completed.delete(member);
     const latest = this.#completed.get(member);
-    if (latest && latest.id === request?.id) return memberIds(member);
+    if (latest && latest.id === request?.id) return;
     const isFirst = member.group === this.#view.first;
     // A prepared member needs no quorum, which `VACUUM` may have cost it. Among
     // many groups, only the first fails fast, or one election would end the run.
@@ -177,7 +178,6 @@ export class Purges {
     }
     await member.purge({ step, timeoutMs: PURGE_MS });
     if (request !== null) this.#completed.set(member, request);
-    return memberIds(member);
   }
 
   /** Waits until this host has destroyed the groups that its catalog has dropped. */
