@@ -13,7 +13,7 @@ import process from "node:process";
 import manifest from "../deno.json" with { type: "json" };
 
 /** Keep this in step with `docs/reference/compatibility.md`. */
-export const OLDEST_HONO = "4.13.5";
+export const OLDEST_HONO = "4.13.18";
 
 /**
  * The folder into which the `prepare` script compiles the sources. If scripts were

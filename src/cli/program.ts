@@ -279,8 +279,9 @@ function refusal(
     const reason = error.code === "commander.help"
       ? `a subcommand is missing (${namesBelow(program, name).join(", ")})`
       : error.message.replace(/^error: |\.$/g, "").replace("\n(Did", " (did")
-        // The value may be a credential, as in `--token=…`.
-        .replace(/^(unknown option '[^=]*)=.*'/s, "$1'");
+        // A value may be a credential, as in `--token=…`.
+        .replace(/^(unknown option '[^=]*)=.*'/s, "$1'")
+        .replace(/^(too many arguments[^:]*):.*/s, "$1");
     // Every flag has two dashes, so this may be a name such as -Qk7v.
     const advice = /^unknown option '-(?![a-z]'|-[a-z])/.test(reason)
       ? ". Put arguments that start with a dash last, after --"

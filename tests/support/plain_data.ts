@@ -5,7 +5,7 @@
  */
 import { inspect } from "node:util";
 import { assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 
 /** Text that UTF-8 cannot carry. */
 export const NOT_UTF8: readonly string[] = [
@@ -57,7 +57,7 @@ export const plainData: fc.Arbitrary<unknown> = fc.letrec((tie) => {
 }).value;
 
 /** Returns the same `count` values in every run. */
-export function plainSamples(count: number): unknown[] {
+export function plainSamples(count: number): Promise<unknown[]> {
   return fc.sample(plainData, { seed: 1, numRuns: count });
 }
 

@@ -5,7 +5,7 @@ import { defineMachine } from "@balsa/raft";
 import { adminApp } from "@balsa/raft/admin";
 import { startCatalog } from "@balsa/raft/catalog";
 import { KvMachine } from "@balsa/raft/machines/kv";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { request } from "../../../src/catalog/list/changes.ts";
 import { formatLabels } from "../../../src/metrics/text.ts";
 import { assertRefused, call, TOKEN } from "../../support/admin/cluster.ts";
@@ -47,7 +47,7 @@ it("a name selects its own group or none, on every route", () =>
       ["POST", "purge", {}],
       ["DELETE", "clients/a"],
     ];
-    const generated = fc.sample(NAME, { numRuns: scaled(200), seed: 1 });
+    const generated = await fc.sample(NAME, { numRuns: scaled(200), seed: 1 });
     for (const name of [`${other.group}`, "1", "7", "007", ...generated]) {
       const path = `/groups/${encodeURIComponent(name)}`;
       const assertAbsent = async () => {

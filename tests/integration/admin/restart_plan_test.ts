@@ -1,7 +1,7 @@
 import { assertEquals } from "@std/assert";
 import { afterEach, describe, it } from "node:test";
 import { startTestCluster } from "@balsa/raft/testing";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { RESERVATION_MS } from "../../../src/admin/cluster/reservations.ts";
 import { adminApp } from "@balsa/raft/admin";
 import { KvMachine } from "@balsa/raft/machines/kv";
@@ -188,7 +188,7 @@ describe("GET /restart-plan", () => {
     };
     const id = fc.integer({ min: 1, max: 3 });
     const rollout = fc.tuple(id, id, fc.nat(2));
-    const rounds = fc.sample(
+    const rounds = await fc.sample(
       fc.array(rollout, { minLength: 1, maxLength: 4 }),
       {
         seed: 1,

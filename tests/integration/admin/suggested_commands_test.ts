@@ -7,7 +7,7 @@ import {
 } from "@std/assert";
 import { defineMachine, type GroupOf, Table, type TableKey } from "@balsa/raft";
 import { adminApp } from "@balsa/raft/admin";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import * as z from "zod";
 import { parseInShell } from "../../support/cli/shell.ts";
 import { scaled } from "../../support/effort.ts";
@@ -115,7 +115,7 @@ describe("a command that a problem suggests", () => {
     requires("linux"),
     () =>
       fc.assert(
-        fc.asyncProperty(
+        fc.property(
           NAME,
           KEY as fc.Arbitrary<TableKey>,
           fc.constantFrom<number>(1, 7),

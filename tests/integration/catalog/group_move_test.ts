@@ -14,7 +14,7 @@ import { MemoryStorage } from "@balsa/raft/testing";
 import { getRequestListener } from "@hono/node-server";
 import { Hono } from "hono";
 import * as z from "zod/mini";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { request } from "../../../src/catalog/list/changes.ts";
 import {
   addressOf,
@@ -293,11 +293,6 @@ async function recover(
 }
 
 describe("A name with a slip", () => {
-  const slips = fc.sample(
-    fc.tuple(fc.constantFrom(..." \t\r\n\u00a0\ufeff\u200b"), fc.boolean())
-      .map(([slip, isFirst]) => isFirst ? slip + NAME : NAME + slip),
-    { numRuns: 4, seed: 1 },
-  );
   const restoreAs = (cluster: Cluster, name: string, ...rest: string[]) =>
     cluster.groups("restore", name, ...rest, "--timers=keep");
 
@@ -306,6 +301,11 @@ describe("A name with a slip", () => {
       const file = await backUp(east);
       const whole = join(temporaryDirectory(), "backup");
       assertEquals((await east.run("backup", whole)).err, "");
+      const slips = await fc.sample(
+        fc.tuple(fc.constantFrom(..." \t\r\n\u00a0\ufeff\u200b"), fc.boolean())
+          .map(([slip, isFirst]) => isFirst ? slip + NAME : NAME + slip),
+        { numRuns: 4, seed: 1 },
+      );
       for (const name of ["acme\r", "acme ", '"acme"', ...slips]) {
         for (const options of [{}, { ifMissing: true }, { force: true }]) {
           const create = () => east.catalog.create(name, options);
@@ -522,7 +522,7 @@ describe("An unfinished move", () => {
       cancels: fc.constantFrom(false, false, false, true),
     });
     const kills = fc.array(kill, { minLength: 1, maxLength: 3 });
-    const property = fc.asyncProperty(
+    const property = fc.property(
       kills,
       (kills) =>
         withClusters(async (east, west) => {

@@ -36,6 +36,15 @@ it("A slip in the path of a credential is named without the path", async () => {
   }
 });
 
+it("A misplaced credential is refused without being repeated", async () => {
+  const slips = { "hidden": "too many arguments", "--token=hidden": "--token" };
+  for (const [word, cause] of Object.entries(slips)) {
+    const { err } = await balsa("ready", word);
+    assertStringIncludes(err, cause);
+    assert(!err.includes("hidden"), err);
+  }
+});
+
 describe("ReloadedFiles", () => {
   it("reloads changed files after a second, and keeps the old value if they are invalid", () => {
     const path = write("reloaded", "one");

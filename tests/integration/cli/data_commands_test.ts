@@ -18,7 +18,7 @@ import {
   startTestCluster,
 } from "@balsa/raft/testing";
 import { getRequestListener } from "@hono/node-server";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Hono } from "hono";
 import * as z from "zod";
 import { assertRefused, call } from "../../support/admin/cluster.ts";
@@ -173,7 +173,7 @@ describe("balsa data", () => {
       const keys = [
         ...["12345", "-1", "1.10", "1e3", " 5", "12345678901234567890", "007"],
         ...["true", "null", "[]", '["a",1]', '{"a":1}', '{"$date":1}', "[1"],
-        ...fc.sample(fc.json({ maxDepth: 1 }), { seed: 1, numRuns: 8 })
+        ...(await fc.sample(fc.json({ maxDepth: 1 }), { seed: 1, numRuns: 8 }))
           .filter((text) => !text.startsWith('"')),
       ];
       // The second round mixes them with keys of other types.

@@ -1,7 +1,7 @@
 /** Splits printed commands with a shell, and parses them as `balsa` does. */
 import { describe, it } from "node:test";
 import { assertEquals, assertStringIncludes, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { judgeSilence } from "../../../src/admin/client/move/judge.ts";
 import type { CatalogEntry } from "../../../src/catalog/list/entries.ts";
 import { describePending } from "../../../src/catalog/list/pending.ts";
@@ -41,8 +41,13 @@ function repeat(flags: Record<string, string>, message: string): string {
   return repeatFlags(call, message);
 }
 
-function forAll(test: (name: string, path: string) => void): void {
-  fc.assert(fc.property(TEXT, PATH, test), { numRuns: scaled(40), seed: 1 });
+async function forAll(
+  test: (name: string, path: string) => void,
+): Promise<void> {
+  await fc.assert(fc.property(TEXT, PATH, test), {
+    numRuns: scaled(40),
+    seed: 1,
+  });
 }
 
 describe("a printed command", () => {

@@ -52,8 +52,8 @@ describe("a value with shared references", () => {
     }
   });
 
-  it("is accepted if its encoding fits", () => {
-    const samples = plainSamples(300);
+  it("is accepted if its encoding fits", async () => {
+    const samples = await plainSamples(300);
     for (const value of [...samples, [samples, samples]]) {
       checkSize(value, encodeCbor(value).length);
     }

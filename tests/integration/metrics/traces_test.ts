@@ -1,10 +1,10 @@
 import { context, type Span, SpanStatusCode, trace } from "@opentelemetry/api";
 import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
 import {
-  BasicTracerProvider,
   InMemorySpanExporter,
   SimpleSpanProcessor,
-} from "@opentelemetry/sdk-trace-base";
+  TracerProvider,
+} from "@opentelemetry/sdk-trace";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { describe, it } from "node:test";
 import { RaftHost } from "@balsa/raft";
@@ -16,8 +16,8 @@ describe("RaftMetrics with an OpenTelemetry tracer", () => {
   it("gives each proposal a span with its stages, below the caller's span", async () => {
     context.setGlobalContextManager(new AsyncLocalStorageContextManager());
     const exporter = new InMemorySpanExporter();
-    const provider = new BasicTracerProvider({
-      spanProcessors: [new SimpleSpanProcessor(exporter)],
+    const provider = new TracerProvider({
+      spanProcessors: [new SimpleSpanProcessor({ exporter })],
     });
     const tracer = provider.getTracer("test");
     const host = await RaftHost.start({

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import { getRequestListener } from "@hono/node-server";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import * as z from "zod";
 import { defineMachine, Table } from "@balsa/raft";
 import { adminApp, limitBodies } from "@balsa/raft/admin";
@@ -30,11 +30,11 @@ const surround = fc.tuple(
 );
 
 describe("findChangedNumber", () => {
-  it("finds an integer unless it stays equal or is written back the same", () => {
+  it("finds an integer unless it stays equal or is written back the same", async () => {
     const integers = fc.integer({ min: 50, max: 80 }).chain((bits) =>
       fc.bigInt(-(2n ** BigInt(bits)), 2n ** BigInt(bits))
     );
-    fc.assert(
+    await fc.assert(
       fc.property(integers, surround, (integer, wrap) => {
         const read = JSON.parse(`${integer}`);
         const isKept = BigInt(read) === integer ||
@@ -53,7 +53,7 @@ describe("findChangedNumber", () => {
     }
   });
 
-  it("accepts what JSON.stringify writes, floats and strings", () => {
+  it("accepts what JSON.stringify writes, floats and strings", async () => {
     const texts = fc.oneof(
       fc.oneof(
         fc.double(),
@@ -63,7 +63,7 @@ describe("findChangedNumber", () => {
       ).map((value) => JSON.stringify(value)),
       fc.constantFrom(`0.${ROUNDED}`, `${ROUNDED}.5`, `${ROUNDED}e0`, "1e-400"),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(texts, surround, (text, wrap) => {
         assert.equal(findChangedNumber(wrap(text)), undefined);
         // The second number makes it scan the whole text.

@@ -234,7 +234,7 @@ async function observe(seed: number, way: Way): Promise<Observations> {
         headers: {},
         sharing: way === "custom fetch" ? "none" : "task",
       }) as never);
-    const seen = await run.observe(generateProgram(seed));
+    const seen = await run.observe(await generateProgram(seed));
     await member.barrier();
     const state = present(machines[at]).inspect((
       { count, pages, rows, user },

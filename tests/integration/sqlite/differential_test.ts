@@ -3,7 +3,7 @@
  * allowed are those documented under "Migrations" and "Foreign keys" in the guide.
  */
 import { assert, assertEquals, assertMatch } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { copyFileSync, rmSync } from "node:fs";
 import { DatabaseSync } from "node:sqlite";
 import { it } from "node:test";
@@ -281,13 +281,13 @@ for (
 for (let seed = SEED; seed < SEED + scaled(20); seed++) {
   it(`gives the results and contents of plain SQLite, or a documented refusal (seed ${seed})`, () =>
     fc.assert(
-      fc.asyncProperty(FILE, listOf(CALL, 30), compare),
+      fc.property(FILE, listOf(CALL, 30), compare),
       { seed, numRuns: scaled(20), endOnFailure: true },
     ));
 
   it(`migrates as plain SQLite does, or changes nothing (seed ${seed})`, () =>
     fc.assert(
-      fc.asyncProperty(FILE, listOf(MIGRATION, 12), compareMigrations),
+      fc.property(FILE, listOf(MIGRATION, 12), compareMigrations),
       { seed, numRuns: scaled(20), endOnFailure: true },
     ));
 }

@@ -1,6 +1,6 @@
 /** Tests migrations and imports. */
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Buffer } from "node:buffer";
 import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
 import { DatabaseSync } from "node:sqlite";
@@ -43,7 +43,7 @@ describe("migrate", () => {
       `-- A row\nINSERT INTO t\nVALUES ('${text}');\n`;
     const applied = [TABLE];
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.string({ unit: fc.constantFrom("\n", " ", "a", ";", "--") }),
         fc.array(checkout, { minLength: 3, maxLength: 3 }),
         fc.constantFrom("\n", " ", "\r", "\ufeff"),

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import fc from "fast-check";
+import * as fc from "fast-check";
 
 export type Call =
   | { readonly kind: "run" | "all" | "get"; readonly sql: string }

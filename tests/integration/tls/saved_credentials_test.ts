@@ -6,7 +6,7 @@ import {
   assertStringIncludes,
   assertThrows,
 } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Buffer } from "node:buffer";
 import { createPrivateKey } from "node:crypto";
 import { after, before, describe, it } from "node:test";
@@ -55,8 +55,8 @@ function assertRefuses(use: () => unknown, cause: string, hidden: string) {
 }
 
 describe("A secret", () => {
-  it("stays the same when its file gets a second line", () => {
-    fc.assert(
+  it("stays the same when its file gets a second line", async () => {
+    await fc.assert(
       fc.property(saving, word, word, (save, old, next) => {
         assertEquals(secretsOf(save(old)), [old]);
         const both = save(`${old}\n${next}`);
@@ -69,9 +69,9 @@ describe("A secret", () => {
     );
   });
 
-  it("keeps every byte if it has no line break", () => {
+  it("keeps every byte if it has no line break", async () => {
     const unit = fc.constantFrom(...' \t\0\ufeff\ufffd"#aé');
-    fc.assert(
+    await fc.assert(
       fc.property(fc.string({ unit, minLength: 32 }), (secret) => {
         assertEquals(secretsOf(secret), [secret]);
       }),
@@ -108,7 +108,7 @@ describe("A token", () => {
 
   it("works in either line of a file", () =>
     fc.assert(
-      fc.asyncProperty(saving, word, word, async (save, old, next) => {
+      fc.property(saving, word, word, async (save, old, next) => {
         const text = save(`${old}\n${next}`);
         assertEquals(CREDENTIAL_FILES.tokens(text), [old, next]);
         assertEquals(await respond(text, old), "accepted");
@@ -171,10 +171,10 @@ describe("The token of a client", () => {
 });
 
 describe("A PEM file", () => {
-  it("gives the same credentials however it is saved", () => {
+  it("gives the same credentials however it is saved", async () => {
     const around = fc.constantFrom("", "Bag Attributes\n  a: C:\\new\n", CA);
     const expected = normalize({ cert, key, ca: CA + OTHER_CA });
-    fc.assert(
+    await fc.assert(
       fc.property(saving, around, around, (save, before, after) => {
         const pair = {
           cert: save(key + cert),

@@ -9,7 +9,7 @@ import { fulfilled } from "../../support/host/outcomes.ts";
 describe("commands for a group in a worker", () => {
   it("arrive unchanged, and so do their results", () =>
     withWorkerGroup(new Echo(), {}, async ({ group }) => {
-      const values = plainSamples(300);
+      const values = await plainSamples(300);
       const committed = await fulfilled(group.proposeAll(values));
       assertSameData(committed.map(({ result }) => result), values);
     }));

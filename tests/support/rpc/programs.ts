@@ -5,7 +5,8 @@
  */
 import { Buffer } from "node:buffer";
 import { inspect } from "node:util";
-import fc from "fast-check";
+import { assert } from "@std/assert";
+import * as fc from "fast-check";
 import * as z from "zod";
 import { defineMachine, HandlerError, Table } from "../../../mod.ts";
 import { MAX_INPUT_VALUES } from "../../../src/codec/value_size.ts";
@@ -200,9 +201,11 @@ function canBeLive({ input, name }: Call): boolean {
 
 class Generator {
   readonly #random: Random;
+  readonly #samples: unknown[];
 
-  constructor(seed: number) {
+  constructor(seed: number, samples: unknown[]) {
     this.#random = new Random(seed);
+    this.#samples = samples;
   }
 
   round(): Round {
@@ -284,8 +287,10 @@ class Generator {
   }
 
   #value(): unknown {
-    const seed = this.#random.below(2 ** 31);
-    const sample = () => fc.sample(plainData, { seed, numRuns: 1 })[0];
+    const sample = () => {
+      assert(this.#samples.length > 0, "The program needs more samples");
+      return this.#samples.shift();
+    };
     const near = (limit: number) => limit - 6 + this.#random.below(9);
     return this.#pick(
       sample,
@@ -342,7 +347,8 @@ class Generator {
 }
 
 /** Equal seeds give equal programs, which share no objects. */
-export function generateProgram(seed: number): Round[] {
-  const generator = new Generator(seed);
+export async function generateProgram(seed: number): Promise<Round[]> {
+  const samples = await fc.sample(plainData, { seed, numRuns: 200 });
+  const generator = new Generator(seed, samples);
   return range(5).map(() => generator.round());
 }

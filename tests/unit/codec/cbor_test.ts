@@ -5,7 +5,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import * as cborX from "cbor-x";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   confStateToArray,
   decodeCbor,
@@ -133,8 +133,8 @@ describe("encodeCbor()", () => {
     }
   });
 
-  it("round-trips any plain data, preserving order", () => {
-    fc.assert(
+  it("round-trips any plain data, preserving order", async () => {
+    await fc.assert(
       fc.property(plainData, (value) => {
         const bytes = encodeCbor(value);
         for (const copy of [decodeCbor(bytes), decodeOwnCbor(bytes)]) {

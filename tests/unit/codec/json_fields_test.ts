@@ -1,7 +1,7 @@
 /** Tests the search for a field that `JSON.parse` would drop. */
 import { it } from "node:test";
 import { assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { findRepeatedField } from "../../../src/codec/json_fields.ts";
 
 const text = fc.string({ unit: fc.constantFrom(...'a"\\{}:,'), maxLength: 2 });

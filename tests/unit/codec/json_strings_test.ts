@@ -1,7 +1,7 @@
 /** Tests the search for the end of a string in a JSON text. */
 import { it } from "node:test";
 import { assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { findStringEnd } from "../../../src/codec/json_strings.ts";
 
 const text = fc.string({ unit: fc.constantFrom(...'a"\\\n') });

@@ -1,7 +1,7 @@
 import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
 import { assertEquals, assertStringIncludes, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   ADDRESS,
   formatHostPort,
@@ -63,12 +63,15 @@ describe("A path", () => {
     ),
   ).map(([root, names]) => root + names.join("/"));
 
-  it("is kept as it is", () => {
-    fc.assert(fc.property(path, (text) => PATH.parse(text) === text), SEEDED);
+  it("is kept as it is", async () => {
+    await fc.assert(
+      fc.property(path, (text) => PATH.parse(text) === text),
+      SEEDED,
+    );
   });
 
-  it("is refused with a slip, even after a file name was appended", () => {
-    fc.assert(
+  it("is refused with a slip, even after a file name was appended", async () => {
+    await fc.assert(
       fc.property(path, fc.constantFrom("", "/log.db"), (text, file) => {
         for (
           const typed of [
@@ -90,9 +93,9 @@ describe("A path", () => {
 describe("A list of addresses", () => {
   const list = commaList(ADDRESS);
 
-  it("ignores whitespace and a comma at the end, whoever splits it", () => {
+  it("ignores whitespace and a comma at the end, whoever splits it", async () => {
     const items = fc.array(fc.tuple(blank, word, blank), { minLength: 1 });
-    fc.assert(
+    await fc.assert(
       fc.property(items, fc.constantFrom("", ",", ", \r"), (items, end) => {
         const text = items.map((parts) => parts.join("")).join(",") + end;
         const clean = items.map(([, item]) => item);
@@ -112,12 +115,12 @@ describe("A list of addresses", () => {
 });
 
 describe("An address", () => {
-  it("has the same host and port alone and in a URL", () => {
+  it("has the same host and port alone and in a URL", async () => {
     const host = fc.oneof(
       fc.ipV4(),
       fc.constantFrom("::1", "fd00::2", "a-b.example"),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(host, fc.integer({ min: 1, max: 65_535 }), (host, port) => {
         const text = formatHostPort({ host, port });
         assertEquals(parseHostPort(text), { host, port });

@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { createPicker, encodeCbor } from "../../../src/codec/cbor.ts";
 import { property } from "../../support/core/properties/property.ts";
 import { assertSameData, plainData } from "../../support/plain_data.ts";
@@ -15,10 +15,10 @@ describe("createPicker", () => {
     assertEquals(pick(row, ["a", "a", "missing"]), { a: 3 });
   });
 
-  it("finds properties among any plain data", () => {
+  it("finds properties among any plain data", async () => {
     const name = fc.constantFrom("", "a", "ab", "0", "length", "é", "\ud800");
     const row = fc.oneof(plainData, fc.dictionary(name, plainData));
-    property(
+    await property(
       fc.property(row, fc.array(name), (value, names) => {
         const picked = pick(value, names);
         for (const it of names) assertSameData(picked[it], Object(value)[it]);

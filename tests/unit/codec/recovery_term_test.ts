@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   countSkipped,
   FIRST_RECOVERY_TERM,
@@ -24,14 +24,14 @@ function recover({ revision, term }: State, wallMs: number): State {
 }
 
 describe("recoveryTerm()", () => {
-  it("continues above every earlier history, whichever backup is restored", () => {
+  it("continues above every earlier history, whichever backup is restored", async () => {
     const step = fc.record({
       backup: fc.nat(),
       seconds: fc.integer({ min: 3_600, max: 1e7 }),
       elections: fc.nat(20),
       writes: fc.nat(1e7),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 60, size: "max" }), (steps) => {
         const backups: State[] = [{ term: 1, revision: 1 }];
         let now = NOW;
@@ -53,11 +53,11 @@ describe("recoveryTerm()", () => {
     );
   });
 
-  it("skips a safe amount that differs every second, whatever the clock says", () => {
+  it("skips a safe amount that differs every second, whatever the clock says", async () => {
     const term = fc.oneof(fc.nat(100), fc.integer({ min: 1e9, max: 2e9 }));
     const time = fc.oneof(fc.nat(), fc.integer({ min: 0, max: 8e15 }));
     const nearby = fc.integer({ min: 0, max: 5e12 });
-    fc.assert(
+    await fc.assert(
       fc.property(term, fc.oneof(time, nearby), (last, wallMs) => {
         const next = recoveryTerm(last, wallMs);
         assert(next >= FIRST_RECOVERY_TERM && next <= LAST_RECOVERY_TERM);

@@ -2,7 +2,7 @@
 import { describe, it } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { assertEquals, assertRejects, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import * as z from "zod";
 import { defineMachine, RaftError } from "../../../mod.ts";
 import { decodeOwnCbor, encodeCbor } from "../../../src/codec/cbor.ts";
@@ -225,7 +225,7 @@ describe("An overloaded object", () => {
     const group = fc.array(fc.boolean(), { minLength: 1, maxLength: 5 });
     const step = fc.constantFrom("read", "commitIndex", "propose");
     await fc.assert(
-      fc.asyncProperty(group, step, async (isBusy, step) => {
+      fc.property(group, step, async (isBusy, step) => {
         const members = isBusy.map((_, at) => `weur-${at}`);
         const refused: string[] = [];
         const { propose, read } = durableGroup({ machine, members }).connect(

@@ -1,5 +1,5 @@
 import { assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { it } from "node:test";
 import { clip, clipStart } from "../../../src/util/clip.ts";
 import { abbreviate } from "../../../src/util/log.ts";
@@ -11,9 +11,9 @@ function take(graphemes: string[], room: number): string[] {
   return graphemes.filter(({ length }) => (room -= length) >= 0);
 }
 
-it("clipping keeps exactly the graphemes that fit", () => {
+it("clipping keeps exactly the graphemes that fit", async () => {
   const texts = fc.array(fc.constantFrom(...GRAPHEMES), { maxLength: 20 });
-  fc.assert(
+  await fc.assert(
     fc.property(texts, fc.nat(40), (parts, max) => {
       const text = parts.join("");
       assertEquals(clip(text, max), take(parts, max).join(""));

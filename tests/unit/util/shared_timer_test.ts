@@ -1,6 +1,6 @@
 import { it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { TimerClock } from "../../../src/util/clock.ts";
 import { SharedTimer } from "../../../src/util/shared_timer.ts";
 import { ManualClock } from "../../support/host/manual_clock.ts";
@@ -13,8 +13,8 @@ const steps = fc.array(
   { size: "medium" },
 );
 
-it("fires like separate timers, and holds one only while any is pending", () => {
-  fc.assert(
+it("fires like separate timers, and holds one only while any is pending", async () => {
+  await fc.assert(
     fc.property(steps, (steps) => {
       const [own, platform] = [new ManualClock(), new ManualClock()];
       const runs = [own, new SharedTimer(platform)].map((clock: TimerClock) => {

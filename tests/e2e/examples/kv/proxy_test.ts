@@ -1,7 +1,7 @@
 /** Tests what proxies, caches and load balancers need from the example. */
 import { assertEquals, assertMatch } from "@std/assert";
 import { after, before, describe, it } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Buffer } from "node:buffer";
 import { balsa } from "../../../support/cli/run.ts";
 import { KvCluster } from "../../../support/e2e/examples/kv/cluster.ts";
@@ -86,7 +86,7 @@ for (const { flags, name, runtime } of LISTENERS) {
         ".a/./b",
       ]
         .map((key): [string, string] => [key, "Host: localhost\r\n"]);
-      const property = fc.asyncProperty(key, host, async (key, host) => {
+      const property = fc.property(key, host, async (key, host) => {
         const { pathname, search } = new URL(`http://localhost/kv/${key}`);
         const expected = /^\/kv\/(.+)/.exec(decodeURIComponent(pathname))?.[1];
         // After a "?", the rest is an unknown parameter, which is refused.

@@ -7,7 +7,7 @@ import { startCatalog } from "@balsa/raft/catalog";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
 import { assert, assertEquals, assertMatch } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { createApp, startingApp } from "../../../../examples/kv/app.ts";
 import { Refusal } from "../../../../examples/kv/errors.ts";
 import { write } from "../../../../examples/kv/store.ts";
@@ -155,7 +155,7 @@ describe("The example's keys", () => {
         unit: fc.oneof(awkward, fc.string({ unit: "binary", maxLength: 1 })),
       }).filter((key) => !/^\.{0,2}$|\ufffd/.test(key));
       await fc.assert(
-        fc.asyncProperty(keys, fc.uint8Array(), async (key, body) => {
+        fc.property(keys, fc.uint8Array(), async (key, body) => {
           const encoded = encodeURIComponent(key);
           await json(call(`PUT /kv/${encoded}`, { body: body.slice() }));
           const got = await call(`GET /kv/${encoded}`, { to: 2 });
@@ -235,7 +235,8 @@ describe("The example's Idempotency-Key", () => {
       await json(call("PUT /kv/a"));
       await text(call("POST /clusters", asJson({ clusterId: 2 })));
       const other = present(await member(1).catalog.open("2"));
-      const random = fc.sample(fc.string(), scaled(100)).map((it) => `<${it}>`);
+      const random = (await fc.sample(fc.string(), { numRuns: scaled(100) }))
+        .map((it) => `<${it}>`);
       const keys = [UUID, "till/7", "till/07", "ä", "k".repeat(256), ...random];
       let { revision } = member(1).machine;
       for (const [at, key] of [...new Set(keys)].entries()) {
@@ -400,7 +401,10 @@ describe("The example's errors", () => {
       const extras = new Set([
         ...requests.flatMap(([, query]) => query.match(/[^&]+/g) ?? []),
         ...["Lease=1", "lease%20=1", "lease[]=1", "constructor=1", "lease"],
-        ...fc.sample(fc.stringMatching(/^\w{1,8}=1$/), { numRuns: 5, seed: 1 }),
+        ...await fc.sample(fc.stringMatching(/^\w{1,8}=1$/), {
+          numRuns: 5,
+          seed: 1,
+        }),
       ]);
       for (const [line, query, init] of requests) {
         const { revision } = member(1).machine;

@@ -7,7 +7,7 @@
 import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import * as z from "zod";
 import { RaftError, type RaftGroup } from "../../../../mod.ts";
 import { startCustomMember } from "../../../../src/member/start_member.ts";
@@ -156,7 +156,7 @@ describe("commands, queries and results", () => {
         found.add(await arrives(value, group, machine));
       }
       await fc.assert(
-        fc.asyncProperty(anything, async (value) => {
+        fc.property(anything, async (value) => {
           found.add(await arrives(value, group, machine));
         }),
         RUNS,
@@ -170,7 +170,7 @@ describe("commands, queries and results", () => {
     const machine = new Echo();
     return withEcho(machine, (group) =>
       fc.assert(
-        fc.asyncProperty(plainData, (value) => arrives(value, group, machine)),
+        fc.property(plainData, (value) => arrives(value, group, machine)),
         RUNS,
       ));
   });
@@ -250,7 +250,7 @@ describe("values that a schema has changed", () => {
     const machine = new Echo({ parse: () => output });
     return withEcho(machine, (group) =>
       fc.assert(
-        fc.asyncProperty(nested, async (value) => {
+        fc.property(nested, async (value) => {
           output = value;
           assertRefused(await assertRejects(() => group.propose(null)));
         }),
@@ -263,7 +263,7 @@ describe("results that a session stores", () => {
   it("are returned unchanged for a retried command", () =>
     withEcho(new Echo(), async (group) => {
       const session = group.session("client");
-      for (const [sequence, value] of plainSamples(200).entries()) {
+      for (const [sequence, value] of (await plainSamples(200)).entries()) {
         await session.propose(value, { sequence });
         assertSameData(
           (await session.propose(value, { sequence })).result,

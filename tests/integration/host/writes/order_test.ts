@@ -1,7 +1,7 @@
 /** The rules of docs/guides/plain-raft.md#order-of-proposals. */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { isRaftError } from "../../../../src/contracts/errors.ts";
 import { scaled } from "../../../support/effort.ts";
 import { fulfilled, isolate } from "../../../support/host/outcomes.ts";
@@ -115,7 +115,7 @@ describe("the order of proposals", () => {
     for (const role of ["leader", "follower"] as const) {
       it(`is the call order without faults: ${way} on a ${role}`, () =>
         fc.assert(
-          fc.asyncProperty(
+          fc.property(
             PIPELINE,
             (pipeline) =>
               withPipelineGroup(pipeline, async (group) => {
@@ -131,7 +131,7 @@ describe("the order of proposals", () => {
 
       it(`follows the successful calls under faults: ${way} on a ${role}`, () =>
         fc.assert(
-          fc.asyncProperty(
+          fc.property(
             PIPELINE,
             FAULTS,
             (pipeline, faults) =>

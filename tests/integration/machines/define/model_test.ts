@@ -5,7 +5,7 @@
  */
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import * as z from "zod";
 import {
   defineMachine,
@@ -322,7 +322,7 @@ describe("random handlers", () => {
 
   it("behave like the same code on plain objects", () =>
     fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.array(program, { maxLength: 30, size: "medium" }),
         lags,
         small,
@@ -333,7 +333,7 @@ describe("random handlers", () => {
 
   it("see all unapplied effects while the leader's fork is rebased", async () => {
     for (let seed = 1; seed <= scaled(10); seed++) {
-      const programs = fc.sample(program, { seed, numRuns: 1_200 });
+      const programs = await fc.sample(program, { seed, numRuns: 1_200 });
       await compare(programs, [seed % 2 === 0 ? 1 : 40], 100);
     }
   });

@@ -1,6 +1,6 @@
 import { machineWith } from "../../../support/machines/kv/support.ts";
 import { assert, assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, it, mock } from "node:test";
 import {
   KV_LIMITS,
@@ -103,7 +103,7 @@ describe("KvMachine.watch()", () => {
     const settle = async () => {
       for (let turn = 0; turn < 100; turn++) await null;
     };
-    const property = fc.asyncProperty(
+    const property = fc.property(
       fc.array(filter, { minLength: 20 }),
       batches,
       async (filters, batches) => {

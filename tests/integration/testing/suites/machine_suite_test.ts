@@ -368,7 +368,7 @@ describe("machineCases()", () => {
           },
         });
       },
-      commands: plainSamples(40),
+      commands: await plainSamples(40),
       queries: ["all"],
     });
     for (const { run } of cases) await run();
@@ -454,8 +454,8 @@ describe("machineCases() with a machine that has open() and close()", () => {
 });
 
 describe("isSame()", () => {
-  it("accepts the decoded copy of a value, and no other value", () => {
-    const values = plainSamples(200);
+  it("accepts the decoded copy of a value, and no other value", async () => {
+    const values = await plainSamples(200);
     const encoded = values.map(encodeCbor);
     const texts = encoded.map(toHex);
     for (const [at, copy] of encoded.map(decodeCbor).entries()) {

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { scaled } from "../../effort.ts";
 
 /** The seed of all runs. */
@@ -14,11 +14,11 @@ export const SEED = 20_221_117;
  * Runs a property. Throws with the seed, the path and the counterexample on
  * failure.
  */
-export function property<Values>(
-  tested: fc.IProperty<Values>,
+export async function property<Values>(
+  tested: fc.Property<Values>,
   runs = 2_000,
-): void {
-  fc.assert(tested, { seed: SEED, numRuns: scaled(runs) });
+): Promise<void> {
+  await fc.assert(tested, { seed: SEED, numRuns: scaled(runs) });
 }
 
 /**

@@ -1,5 +1,5 @@
 /** What the office's tenants and operators do. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { FAULTS, QUOTA } from "./deployment.ts";
 import { sleep } from "./event_loop.ts";
 import { BEHAVIORS } from "./jobs.ts";

@@ -1,5 +1,5 @@
 /** The example job queue, with workers that acknowledge some of their claims. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { newQueue } from "../../../../examples/job_queue/machine.ts";
 import { Deployment } from "./deployment.ts";
 import type { Journal } from "./journal.ts";

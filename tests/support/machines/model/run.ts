@@ -1,6 +1,6 @@
 /** Draws the steps of a model-based run from a seed, runs them, and shrinks them. */
 import { runLoop } from "./event_loop.ts";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { present } from "../../present.ts";
 import { FAULTS } from "./deployment.ts";
 import { BEHAVIORS } from "./jobs.ts";
@@ -65,15 +65,16 @@ function kindOf(seed: number) {
   return present(KINDS[seed % KINDS.length]);
 }
 
-function drawSteps(seed: number): Step[] {
-  return fc.sample(kindOf(seed).step, { seed, numRuns: STEPS, unbiased: true });
+function drawSteps(seed: number): Promise<Step[]> {
+  return fc.sample(fc.noBias(kindOf(seed).step), { seed, numRuns: STEPS });
 }
 
 /** A run continues after a broken rule. Only an exception ends it early. */
 export async function runModel(
   seed: number,
-  steps: readonly Step[] = drawSteps(seed),
+  chosen?: readonly Step[],
 ): Promise<Journal> {
+  const steps = chosen ?? await drawSteps(seed);
   const { Class, actions } = kindOf(seed);
   const journal = new Journal();
   await runLoop(seed, async () => {
@@ -100,7 +101,7 @@ export async function runModel(
  * runs than fast-check's shrinker, which also tries to simplify each step.
  */
 export async function shrink(seed: number, rule: string): Promise<Journal> {
-  let steps = drawSteps(seed);
+  let steps = await drawSteps(seed);
   for (let size = STEPS >> 1; size > 0; size >>= 1) {
     for (let end = steps.length; end > 0; end -= size) {
       const fewer = steps.filter((_, at) => at < end - size || at >= end);

@@ -1,5 +1,5 @@
 /** What a model-based run needs of a service, and the actions that all services share. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { present } from "../../present.ts";
 import { type Deployment, FAULTS, IDS } from "./deployment.ts";
 import { sleep } from "./event_loop.ts";

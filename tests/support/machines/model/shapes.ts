@@ -5,7 +5,7 @@
  * @module
  */
 import { defineMachine, Table } from "@balsa/raft";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import * as z from "zod";
 import { encodeCbor } from "../../../../src/codec/cbor.ts";
 import { measureKeys } from "../../../../src/machines/define/idempotency.ts";

@@ -1,5 +1,5 @@
 /** The service of the tenants guide, with receivers that reject some webhooks. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { type NewWebhooks, newWebhooks, work } from "../tenants_guide.ts";
 import { Deployment } from "./deployment.ts";
 import type { Journal } from "./journal.ts";

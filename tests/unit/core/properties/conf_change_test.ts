@@ -4,7 +4,7 @@
  */
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { checkConf } from "../../../../src/core/check_conf.ts";
 import {
   applyChange,
@@ -267,8 +267,8 @@ function assertConsistent(conf: ConfState): void {
 }
 
 describe("configurations", () => {
-  it("match a reference model, including the changes that it refuses (H84)", () => {
-    property(fc.property(listOf(command, 12), (commands) => {
+  it("match a reference model, including the changes that it refuses (H84)", async () => {
+    await property(fc.property(listOf(command, 12), (commands) => {
       let conf = EMPTY_CONF;
       let model = START;
       for (const one of commands) {
@@ -288,8 +288,8 @@ describe("configurations", () => {
     }));
   });
 
-  it("have overlapping quorums before and after any change (§4.3)", () => {
-    property(
+  it("have overlapping quorums before and after any change (§4.3)", async () => {
+    await property(
       fc.property(voters, changeList, (voters, changes) => {
         let conf: ConfState = { ...EMPTY_CONF, voters };
         for (const change of changes) {
@@ -305,8 +305,8 @@ describe("configurations", () => {
     );
   });
 
-  it("keep everything except their version if a change is refused (H84)", () => {
-    property(
+  it("keep everything except their version if a change is refused (H84)", async () => {
+    await property(
       fc.property(voters, changeList, (voters, changes) => {
         let conf: ConfState = { ...EMPTY_CONF, voters };
         for (const change of changes) {

@@ -4,7 +4,7 @@
  */
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   EMPTY_CONF,
   type Entry,
@@ -291,8 +291,8 @@ class Pair {
 }
 
 describe("RaftLog", () => {
-  it("behaves like a plain array when it is appended to, truncated, written and compacted", () => {
-    property(
+  it("behaves like a plain array when it is appended to, truncated, written and compacted", async () => {
+    await property(
       fc.property(listOf(operation, 40), (operations) => {
         const pair = new Pair();
         for (const one of operations) {
@@ -304,12 +304,12 @@ describe("RaftLog", () => {
     );
   });
 
-  it("compares two logs by their last terms, then by their lengths (§3.6.1)", () => {
+  it("compares two logs by their last terms, then by their lengths (§3.6.1)", async () => {
     const end = fc.record({
       term: fc.integer({ min: 1, max: 4 }),
       length: fc.integer({ min: 1, max: 4 }),
     });
-    property(fc.property(end, end, (own, other) => {
+    await property(fc.property(end, end, (own, other) => {
       const log = newLog();
       for (let i = 1; i <= own.length; i++) log.append(command(own.term, i));
       const isShorter = other.length < own.length;

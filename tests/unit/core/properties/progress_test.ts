@@ -4,7 +4,7 @@
  */
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { DEFAULT_CONFIG, InvariantError } from "../../../../src/core/mod.ts";
 import { Inflights } from "../../../../src/core/flow.ts";
 import { Progress } from "../../../../src/core/progress.ts";
@@ -35,13 +35,13 @@ const windowOperation: fc.Arbitrary<WindowOperation> = fc.oneof(
 );
 
 describe("Inflights", () => {
-  it("behaves like a plain queue", () => {
+  it("behaves like a plain queue", async () => {
     const limits = fc.record({
       count: fc.integer({ min: 1, max: 20 }),
       bytes: fc.integer({ min: 1, max: 200 }),
     });
     const operations = listOf(windowOperation, 80);
-    property(fc.property(limits, operations, ({ count, bytes }, all) => {
+    await property(fc.property(limits, operations, ({ count, bytes }, all) => {
       const window = new Inflights(count, bytes);
       let list: { readonly last: number; readonly bytes: number }[] = [];
       let last = 0;
@@ -208,8 +208,8 @@ function take(progress: Progress, model: Model, one: Event): void {
 }
 
 describe("Progress", () => {
-  it("matches a reference model after any sequence of events", () => {
-    property(fc.property(listOf(event, 60), (events) => {
+  it("matches a reference model after any sequence of events", async () => {
+    await property(fc.property(listOf(event, 60), (events) => {
       const progress = new Progress({
         matchIndex: 0,
         nextIndex: 1,

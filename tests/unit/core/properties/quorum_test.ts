@@ -4,7 +4,7 @@
  */
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   jointIndex,
   jointVote,
@@ -79,8 +79,8 @@ describe("quorums of up to 7 + 7 voters", () => {
     }
   });
 
-  it("majorityIndex() returns the largest index that a quorum has acknowledged", () => {
-    property(fc.property(voterIds, ackedIndexes, (voters, acked) => {
+  it("majorityIndex() returns the largest index that a quorum has acknowledged", async () => {
+    await property(fc.property(voterIds, ackedIndexes, (voters, acked) => {
       assertEquals(
         majorityIndex(voters, (id) => acked.get(id)),
         bruteIndex(voters, acked),
@@ -88,8 +88,8 @@ describe("quorums of up to 7 + 7 voters", () => {
     }));
   });
 
-  it("jointIndex() returns the largest index that quorums of both halves have acknowledged (§4.3)", () => {
-    property(
+  it("jointIndex() returns the largest index that quorums of both halves have acknowledged (§4.3)", async () => {
+    await property(
       fc.property(voterIds, voterIds, ackedIndexes, (left, right, acked) => {
         const index = jointIndex(left, right, (id) => acked.get(id));
         assertEquals(
@@ -100,8 +100,8 @@ describe("quorums of up to 7 + 7 voters", () => {
     );
   });
 
-  it("majorityVote() returns `won` if a quorum agrees, and `lost` if no quorum can agree any more", () => {
-    property(fc.property(voterIds, voteMap, (voters, votes) => {
+  it("majorityVote() returns `won` if a quorum agrees, and `lost` if no quorum can agree any more", async () => {
+    await property(fc.property(voterIds, voteMap, (voters, votes) => {
       assertEquals(
         majorityVote(voters, (id) => votes.get(id)),
         bruteVote(voters, votes),
@@ -109,20 +109,22 @@ describe("quorums of up to 7 + 7 voters", () => {
     }));
   });
 
-  it("jointVote() returns `won` if both halves agree, and `lost` if one half cannot agree any more (§4.3)", () => {
-    property(fc.property(voterIds, voterIds, voteMap, (left, right, votes) => {
-      const results = [bruteVote(left, votes), bruteVote(right, votes)];
-      const wanted = results.includes("lost")
-        ? "lost"
-        : results.includes("pending")
-        ? "pending"
-        : "won";
-      assertEquals(jointVote(left, right, (id) => votes.get(id)), wanted);
-    }));
+  it("jointVote() returns `won` if both halves agree, and `lost` if one half cannot agree any more (§4.3)", async () => {
+    await property(
+      fc.property(voterIds, voterIds, voteMap, (left, right, votes) => {
+        const results = [bruteVote(left, votes), bruteVote(right, votes)];
+        const wanted = results.includes("lost")
+          ? "lost"
+          : results.includes("pending")
+          ? "pending"
+          : "won";
+        assertEquals(jointVote(left, right, (id) => votes.get(id)), wanted);
+      }),
+    );
   });
 
-  it("majorityIndex() ignores the order of the voters and equals jointIndex() with two equal halves", () => {
-    property(fc.property(voterIds, ackedIndexes, (voters, acked) => {
+  it("majorityIndex() ignores the order of the voters and equals jointIndex() with two equal halves", async () => {
+    await property(fc.property(voterIds, ackedIndexes, (voters, acked) => {
       const of = (id: number) => acked.get(id);
       const reversed = [...voters].reverse();
       assertEquals(majorityIndex(reversed, of), majorityIndex(voters, of));

@@ -1,13 +1,13 @@
 /** Tests which rewrite of the storage may confirm a purge. */
 import { assert, assertEquals } from "@std/assert";
 import { it } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Storage } from "../../../../src/contracts/storage.ts";
 import { StoragePurges } from "../../../../src/host/engine/storage_purges.ts";
 
 it("a purge succeeds only after a successful rewrite that began after its compaction", () =>
   fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.scheduler(),
       fc.integer({ min: 1, max: 6 }),
       fc.array(fc.boolean(), { maxLength: 3 }),

@@ -1,7 +1,7 @@
 /** Tests that a queue which has ended says nothing about later calls. */
 import { assertEquals } from "@std/assert";
 import { describe, it } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   EXEMPT,
   LoadShedder,

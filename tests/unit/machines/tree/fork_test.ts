@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import {
   type KeyEntry,
   RecordTree,
@@ -127,11 +127,11 @@ interface Step {
   readonly length: number;
 }
 
-function agreesWithModel(
+async function agreesWithModel(
   padding: string,
   keyCount: number,
   { runs, steps }: { runs: number; steps: number },
-): void {
+): Promise<void> {
   const step = fc.record<Step>({
     type: fc.constantFrom(
       ...["fork", "capture", "put", "fill", "delete", "deleteRange"] as const,
@@ -140,7 +140,7 @@ function agreesWithModel(
     from: fc.noBias(fc.nat(keyCount)),
     length: fc.oneof(fc.nat(20), fc.noBias(fc.nat(keyCount))),
   });
-  property(
+  await property(
     fc.property(listOf(step, steps), (drawn) => {
       const family = new Family(padding, keyCount);
       for (const one of drawn) family.take(one);

@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { putRecord } from "../../../../src/machines/define/store/records.ts";
 import {
   RecordTree,
@@ -13,11 +13,11 @@ import { drawFrom } from "../../../support/random.ts";
 const VALUE = new Uint8Array(480);
 
 describe("A search in a tree", () => {
-  it("orders keys as < does, whatever their lengths and the widths of their units", () => {
+  it("orders keys as < does, whatever their lengths and the widths of their units", async () => {
     const unit = fc.constantFrom(..."\0a\x7f\x80\xff\u0100\uffff");
     const ends = listOf(fc.string({ unit, maxLength: 6 }), 40);
     const shared = fc.constantFrom(0, 1, 2, 3, 125, 128, 131);
-    property(
+    await property(
       fc.property(shared, ends, (length, ends) => {
         const keys = ends.map((end) => "k".repeat(length) + end);
         const stored = [...new Set(keys.filter((_, at) => at % 2 === 0))];
@@ -34,9 +34,9 @@ describe("A search in a tree", () => {
 });
 
 describe("A cursor", () => {
-  it("continues after its last key, across pages, writes and forks", () => {
+  it("continues after its last key, across pages, writes and forks", async () => {
     const keyOf = (number: number) => String(1_000 + number);
-    property(
+    await property(
       fc.property(fc.nat(), fc.boolean(), (seed, reverse) => {
         const draw = drawFrom(seed);
         let tree = new RecordTree();

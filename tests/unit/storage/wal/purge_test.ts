@@ -3,7 +3,7 @@ import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { RaftError } from "../../../../src/contracts/errors.ts";
 import {
   append,
@@ -123,7 +123,7 @@ describe("A purge of the write-ahead log", () => {
 
   it("succeeds however concurrent purges and writes interleave", () =>
     fc.assert(
-      fc.asyncProperty(fc.scheduler(), async (scheduler) => {
+      fc.property(fc.scheduler(), async (scheduler) => {
         const { disk, storage } = await openUsed();
         const pause = () => scheduler.schedule(Promise.resolve());
         disk.onOperation = ({ type }) =>

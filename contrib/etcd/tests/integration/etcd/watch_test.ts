@@ -1,5 +1,5 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, it, mock } from "node:test";
 import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
 import { JSON_FORMAT } from "../../../etcd/json.ts";
@@ -288,7 +288,7 @@ describe("watches of EtcdServer", () => {
       const batches = fc.array(fc.array(key, { minLength: 1, maxLength: 6 }), {
         minLength: 10,
       });
-      const property = fc.asyncProperty(
+      const property = fc.property(
         streams,
         batches,
         async (streams, batches) => {

@@ -1,7 +1,7 @@
 /** A bound or cursor with a part of the wrong type is refused, and no other is. */
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import * as z from "zod";
 import { defineMachine, Table } from "../../../../../mod.ts";
 import { readPage } from "../../../../../src/admin/routes/tables/pages.ts";
@@ -72,11 +72,11 @@ describe("A bound of the wrong type", () => {
     }
   });
 
-  it("is refused in every part, option and method", () => {
+  it("is refused in every part, option and method", async () => {
     const shape = fc.array(fc.boolean(), { minLength: 1, maxLength: 3 });
     const kind = fc.constantFrom(...Object.values(KINDS));
     const flag = fc.boolean();
-    property(
+    await property(
       fc.property(
         shape,
         kind,

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import * as z from "zod";
 import { startTestCluster } from "@balsa/raft/testing";
 import {
@@ -183,9 +183,9 @@ describe("The cursor of an index", () => {
     }
   });
 
-  it("is refused if it is cut short or differs in one character", () => {
+  it("is refused if it is cut short or differs in one character", async () => {
     const unit = fc.constantFrom(..."019afAstz~_-.% \0");
-    property(
+    await property(
       fc.property(entries, unit, (entries, unit) => {
         const leader = startWith(entries);
         const scan = { index: "single", range: { limit: 1 } };
@@ -211,14 +211,14 @@ describe("The cursor of an index", () => {
     );
   });
 
-  it("cannot be any other value, even in a range that selects nothing", () => {
+  it("cannot be any other value, even in a range that selects nothing", async () => {
     const leader = startWith(ENTRIES);
     const other = fc.oneof(fc.constantFrom("test", "", null), fc.string(), key);
     const range = fc.constantFrom({}, { prefix: [null] }, {
       from: [2],
       to: [1],
     });
-    property(fc.property(other, range, (after, range) => {
+    await property(fc.property(other, range, (after, range) => {
       assert.throws(
         () => read(leader, { index: "main", range }, after),
         INVALID,
@@ -273,7 +273,7 @@ describe("The cursor of an index", () => {
     );
   });
 
-  it("reveals neither the values nor their type or length", () => {
+  it("reveals neither the values nor their type or length", async () => {
     const scan = { index: "single", range: { limit: 1, reverse: true } };
     const secret = fc.oneof(
       fc.emailAddress().filter((it) => it.length < 99),
@@ -281,7 +281,7 @@ describe("The cursor of an index", () => {
     );
     const leader = startWith([[["acme", 0], {}]]);
     const seen = new Map<string, Uint8Array>();
-    property(
+    await property(
       fc.property(secret, (a) => {
         leader.call("put", [[["acme", 1], { a }]]);
         const next = read(leader, scan).next as string;
@@ -535,7 +535,7 @@ describe("The cursor of a table", () => {
 });
 
 describe("The next page", () => {
-  it("is allowed whenever the first one is", () => {
+  it("is allowed whenever the first one is", async () => {
     const bound = fc.oneof(key, listOf(value, 2), fc.constant([]));
     const rarely = fc.option(bound, { freq: 2, nil: undefined });
     const scan = fc.record({
@@ -551,7 +551,7 @@ describe("The next page", () => {
       ),
     });
     let continued = 0;
-    property(
+    await property(
       fc.property(
         entries,
         listOf(scan, 20),

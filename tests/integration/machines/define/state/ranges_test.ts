@@ -5,7 +5,7 @@
  */
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import * as z from "zod";
 import { defineMachine, type KeyRange, Table } from "../../../../../mod.ts";
 import { isSame } from "../../../../../src/util/is_same.ts";
@@ -259,8 +259,8 @@ function assertReads(given: State, entries: Entry[], drawn: Drawn): void {
 describe("Any range", () => {
   const stored = fc.array(entry, { minLength: 10, maxLength: 30 });
 
-  it("selects the rows of a model, in every method of a table and an index", () => {
-    property(
+  it("selects the rows of a model, in every method of a table and an index", async () => {
+    await property(
       fc.property(stored, listOf(entry, 4), range, (old, added, drawn) => {
         const leader = new Leader(newMachine);
         run(leader, (given) => put(given, old));
@@ -307,8 +307,8 @@ describe("Any range", () => {
     });
   });
 
-  it("wakes a live query whose result changes", () => {
-    property(
+  it("wakes a live query whose result changes", async () => {
+    await property(
       fc.property(stored, entry, range, (old, changed, drawn) => {
         const leader = new Leader(newMachine);
         run(leader, (given) => put(given, old));

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import * as z from "zod";
 import {
   defineMachine,
@@ -20,7 +20,7 @@ const BOX = z.object({ parts: z.array(BYTES) });
 const SAMPLES = [
   new Uint8Array(),
   new Uint8Array(5_000).fill(7),
-  ...fc.sample(fc.uint8Array({ maxLength: 200, size: "max" }), {
+  ...await fc.sample(fc.uint8Array({ maxLength: 200, size: "max" }), {
     seed: 1,
     numRuns: 6,
   }),

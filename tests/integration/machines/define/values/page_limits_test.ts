@@ -1,7 +1,7 @@
 /** `page()` ends early instead of failing its call, and only if it has to. */
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import * as z from "zod";
 import { defineMachine, Table } from "../../../../../mod.ts";
 import { connect } from "../../../../../src/rpc/client.ts";
@@ -83,8 +83,8 @@ const rewrite: Use = (page) => {
 };
 
 describe("A page of large rows", () => {
-  it("fits in a query and in a command, and a walk returns each row once", () => {
-    property(
+  it("fits in a query and in a command, and a walk returns each row once", async () => {
+    await property(
       fc.property(bodies, scan, (bodies, scan) => {
         const leader = startWith(bodies);
         const ways: [Use, () => unknown][] = [
@@ -116,7 +116,7 @@ describe("A page of large rows", () => {
     const client = connect<typeof newMachine>("http://member", {
       fetch: async (url, init) => await app.request(url, init),
     });
-    const stored = fc.sample(body, { seed: SEED, numRuns: 40 });
+    const stored = await fc.sample(body, { seed: SEED, numRuns: 40 });
     for (const [key, body] of stored.entries()) {
       work = store(key, body);
       await member.commands.run();

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import { inspect } from "node:util";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import * as z from "zod";
 import { defineMachine, type Page, Table } from "../../../../../mod.ts";
 import { decodeOwnCbor, encodeCbor } from "../../../../../src/codec/cbor.ts";
@@ -111,13 +111,13 @@ function assertPage(page: AnyPage, rest: Entry[], { limit }: Scan): void {
 }
 
 describe("page()", () => {
-  it("follows a model to the end of a range, while commands edit the rows", () => {
+  it("follows a model to the end of a range, while commands edit the rows", async () => {
     const edit = fc.tuple(fc.constantFrom("set", "delete", "inPlace"), entry);
     const steps = fc.array(fc.tuple(
       fc.array(edit, { maxLength: 3 }),
       fc.constantFrom("command", "local", "remote"),
     ));
-    property(
+    await property(
       fc.property(entries, scan, steps, (stored, given, steps) => {
         const leader = startWith(stored);
         const model = new Map(stored);
@@ -150,7 +150,7 @@ describe("page()", () => {
 
   it("returns migrated rows before and after they are rewritten", () =>
     fc.assert(
-      fc.asyncProperty(entries, scan, small, async (stored, given, key) => {
+      fc.property(entries, scan, small, async (stored, given, key) => {
         const leader = startWith(stored);
         await leader.restart(newMigrated);
         assert.equal(leader.check(), undefined);
@@ -189,8 +189,8 @@ describe("page()", () => {
     leader.ask("read");
   });
 
-  it("wakes a live query whenever the page or its `next` changes", () => {
-    property(
+  it("wakes a live query whenever the page or its `next` changes", async () => {
+    await property(
       fc.property(entries, scan, entry, (stored, given, [key, row]) => {
         const leader = startWith(stored);
         const read: Work = (rows) => readPage(rows, given, undefined);
@@ -249,12 +249,12 @@ describe("A page", () => {
     ),
   ];
 
-  it("behaves like a plain object with the same entries", () => {
+  it("behaves like a plain object with the same entries", async () => {
     const rich = fc.tuple(
       small,
       fc.record({ rank: small, extra }, { noNullPrototype: true }),
     );
-    property(
+    await property(
       fc.property(fc.array(rich, { maxLength: 4 }), (stored) => {
         const leader = startWith(stored);
         const copy = (rows: Rows): AnyPage => {
@@ -289,8 +289,8 @@ describe("A page", () => {
     assert.deepEqual(kept?.entries, [[1, { rank: 1 }]]);
   });
 
-  it("counts the same values whether or not it is read", () => {
-    property(
+  it("counts the same values whether or not it is read", async () => {
+    await property(
       fc.property(extra, (value) => {
         const meter = new SizeMeter(Infinity, Infinity);
         meter.add(value);

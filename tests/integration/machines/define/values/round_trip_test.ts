@@ -7,7 +7,7 @@ import { Buffer } from "node:buffer";
 import { parse as parseQuery } from "node:querystring";
 import { describe, it } from "node:test";
 import { runInNewContext, runInThisContext } from "node:vm";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { defineMachine, HandlerError, Table } from "../../../../../mod.ts";
 import type { TableKey } from "../../../../../src/machines/define/store/keys.ts";
 import { scaled } from "../../../../support/effort.ts";
@@ -136,7 +136,7 @@ const { nested } = fc.letrec<{ nested: Build }>((tie) => ({
   ),
 }));
 
-const GENERATED = fc.sample(nested, { seed: 1, numRuns: scaled(1_500) });
+const GENERATED = await fc.sample(nested, { seed: 1, numRuns: scaled(1_500) });
 const PLACES = ["row", "field", "inPlace", "timer", "event", "result"] as const;
 type Place = typeof PLACES[number] | "key" | "error";
 

@@ -1,7 +1,7 @@
 /** The cost of a value is bounded by its structure before it is paid. */
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { defineMachine, Table } from "../../../../../mod.ts";
 import { encodeBatch } from "../../../../../src/codec/batch.ts";
 import { encodeCbor } from "../../../../../src/codec/cbor.ts";
@@ -167,7 +167,7 @@ describe("a collection with too many items", () => {
     }
   });
 
-  it("is refused only if it exceeds a limit", () => {
+  it("is refused only if it exceeds a limit", async () => {
     const value = fc.anything({
       withMap: true,
       withSet: true,
@@ -191,7 +191,7 @@ describe("a collection with too many items", () => {
         assertThrows(within(bytes, values - 1), RangeError);
       }
     });
-    fc.assert(property, { numRuns: 300, seed: 1 });
+    await fc.assert(property, { numRuns: 300, seed: 1 });
   });
 });
 

@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { decodeCbor, encodeCbor } from "../../../../../src/codec/cbor.ts";
 import {
   ALL,
@@ -80,12 +80,12 @@ describe("a sort key", () => {
 });
 
 describe("the bounds of a range", () => {
-  it("contain exactly the keys that satisfy all of its options", () => {
+  it("contain exactly the keys that satisfy all of its options", async () => {
     const range = fc.record(
       { from: key, after: key, to: key, prefix: fc.oneof(text, tuple) },
       { requiredKeys: [] },
     );
-    property(
+    await property(
       fc.property(range, key, text, (range, other, end) => {
         const { from, to } = toBounds(range);
         const near = Object.values(range).flatMap((bound) => [

@@ -3,7 +3,7 @@ import { deepStrictEqual } from "node:assert";
 import { describe, it } from "node:test";
 import { createContext, runInContext, runInThisContext } from "node:vm";
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import * as z from "zod";
 import { defineMachine, Table } from "../../../../../mod.ts";
 import { encodeCbor } from "../../../../../src/codec/cbor.ts";
@@ -86,10 +86,10 @@ function startLeader(evaluate: typeof foreign): Leader {
 }
 
 describe("values of another realm", () => {
-  it("are encoded, measured, hashed, copied and compared like local ones", () => {
+  it("are encoded, measured, hashed, copied and compared like local ones", async () => {
     const measure = (value: unknown) => checkSize(value, Infinity);
     const uses = [encodeCbor, toExactJson, digestValue, describeData, measure];
-    fc.assert(fc.property(sources, (source) => {
+    await fc.assert(fc.property(sources, (source) => {
       const [theirs, ours] = [foreign(source), local(source)];
       for (const use of uses) assertEquals(use(theirs), use(ours));
       assert(isSame(theirs, ours) && isSame(deepCopy(theirs), ours));
@@ -97,12 +97,12 @@ describe("values of another realm", () => {
     assert(!isSame(foreign("new Date(1)"), foreign("new Date(2)")));
   });
 
-  it("serve as inputs, fields, keys, rows, index values, events and results", () => {
+  it("serve as inputs, fields, keys, rows, index values, events and results", async () => {
     const [theirs, ours] = [startLeader(foreign), startLeader(local)];
     // Each leader would draw its own.
     const key = put(META, CURSOR_KEY, 1, encodeCbor([new Uint8Array(64), []]));
     for (const { machine } of [theirs, ours]) machine.store.write(key);
-    fc.assert(fc.property(sources, (source) => {
+    await fc.assert(fc.property(sources, (source) => {
       for (const leader of [theirs, ours]) {
         deepStrictEqual(leader.call("store", source), local(source));
       }
