@@ -219,7 +219,7 @@ describe("rpcApp", () => {
       503,
       error.code === "noLeader"
         ? "Cannot serve the call: the member is starting, is checking its release or has no leader"
-        : `Cannot serve the call: ${error.code}`,
+        : "Cannot serve the call: its timeout has passed. The group may be busy, or may have lost its quorum",
     ]);
   });
 
