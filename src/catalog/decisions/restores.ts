@@ -67,12 +67,13 @@ export function decideDraft(
   if (committed?.succeeded) return done(committed.revision);
   if (committed || isBusy(list, name)) return done(undefined);
   const old = list.all.get(name);
-  const mayHaveMoved = restore.kind === "arrival" ||
-    restore.kind === "revival" || restore.isForced;
+  const isArriving = restore.kind === "arrival";
+  const mayHaveMoved = isArriving || restore.kind === "revival" ||
+    restore.isForced;
   const stage = { stage: "restoring", builder, group } as const;
   return refuseIfMoved(mayHaveMoved ? undefined : list.movedTo(name)) ??
     refuseIfMoving(old) ?? checkOld(restore, groupOf(old)) ??
-    commit(drafting(name, old, stage, { mayHaveMoved }));
+    commit(drafting(name, old, stage, { isArriving, mayHaveMoved }));
 }
 
 /** Returns a refusal unless this kind of restore may take the place of `old`. */

@@ -13,6 +13,7 @@ import { NUMBER_PREFIX } from "../../util/group_selector.ts";
 import {
   type ActiveEntry,
   ARRIVALS,
+  ARRIVING,
   CATALOG_PREFIX,
   type CatalogEntry,
   type CatalogReceipt,
@@ -216,7 +217,7 @@ export function drafting(
   name: string,
   old: CatalogEntry | undefined,
   stage: Stage & { readonly stage: "restoring" },
-  { mayHaveMoved = false } = {},
+  { isArriving = false, mayHaveMoved = false } = {},
 ): KvTxn {
   const key = NAMES + name;
   return {
@@ -230,6 +231,7 @@ export function drafting(
     then: [
       put(draftOf(name), stage),
       ...old ? [] : [put(name, { stage: "reserved" })],
+      ...isArriving ? [store(ARRIVING + stage.group, null)] : [],
     ],
   };
 }

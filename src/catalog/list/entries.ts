@@ -53,6 +53,8 @@ export const MOVING = `${CATALOG_PREFIX}moving/`;
 export const MOVED = `${CATALOG_PREFIX}moved/`;
 /** For each move to this cluster, the group that it has created, or `null`. */
 export const ARRIVALS = `${CATALOG_PREFIX}arrivals/`;
+/** Marks the number of each draft that a move has sent. Older hosts ignore it. */
+export const ARRIVING = `${CATALOG_PREFIX}arriving/`;
 /** The first term of the latest restored group of each name. */
 export const TERMS = `${CATALOG_PREFIX}terms/`;
 /**
@@ -205,6 +207,8 @@ export type CatalogEntry = (Stage | DeletionStage | OrphanedStage) & {
   readonly created: number;
   /** The revision of the last change. */
   readonly revision: number;
+  /** Present while a move uploads this draft. */
+  readonly isArriving?: true;
 };
 
 /** The entry of a group that has its name. */

@@ -26,6 +26,10 @@ export function describePending(entry: CatalogEntry): string | undefined {
         remove(name)
       }`;
     case "restoring":
+      // A printed command would get the flags that select this cluster.
+      if (entry.isArriving) {
+        return `${group} is arriving from another cluster. If its move was interrupted, finish or cancel it in that source cluster, which lists the command`;
+      }
       return `${group} is being restored by member ${entry.builder}. To cancel, run ${
         remove(NUMBER_PREFIX + entry.group)
       }`;

@@ -20,6 +20,7 @@ import type { KvItem, KvQuery } from "../../machines/kv/types.ts";
 import { NUMBER_PREFIX } from "../../util/group_selector.ts";
 import {
   ARRIVALS,
+  ARRIVING,
   CATALOG_PREFIX,
   type CatalogEntry,
   type CatalogReceipt,
@@ -269,6 +270,9 @@ export class Entries {
       stage.stage === "accepted";
     if (isDraftStage && predatesRecovery) {
       return { stage: "orphaned", former: stage.group, ...common };
+    }
+    if (stage.stage === "restoring" && this.#itemAt(ARRIVING + stage.group)) {
+      return { ...stage, ...common, isArriving: true };
     }
     // The lost entries may have revived the group, and moved it after all. So the
     // destination has to be asked again.

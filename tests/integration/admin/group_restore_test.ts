@@ -6,6 +6,7 @@ import { adminApp, scheduleBackups } from "@balsa/raft/admin";
 import { startCatalog } from "@balsa/raft/catalog";
 import { RaftMetrics } from "@balsa/raft/metrics";
 import type { Hono } from "hono";
+import type { MovePlan } from "../../../src/catalog/list/entries.ts";
 import { assertRefused, call } from "../../support/admin/cluster.ts";
 import {
   addressOf,
@@ -36,11 +37,15 @@ async function start(hosts: Hosts) {
 }
 
 /** Returns a function that sends a range of the backup. */
-async function begin(app: Hono, name: string, backup: ArrayBuffer) {
+async function begin(
+  app: Hono,
+  name: string,
+  backup: ArrayBuffer,
+  move?: MovePlan,
+) {
   const options = {
     bytes: backup.byteLength,
-    from: "a",
-    replace: name === "a",
+    ...move ? { move } : { from: "a", replace: name === "a" },
   };
   const { json } = await call(app, `POST /groups/${name}/restore`, options);
   return async (from: number, to?: number) => {
@@ -153,6 +158,24 @@ describe("The views of an operator", () => {
       assertEquals(catalog.list(), listed);
       assertEquals((await send(offset)).error.code, "groupDeleted");
       assertEquals((await call(app, "GET /groups")).json.pending, []);
+    }));
+
+  it("list the upload of a move as an arrival, and advise no deletion", () =>
+    withHosts(3, async (hosts) => {
+      const { app, apps, catalog, host } = await start(hosts);
+      const { clusterId } = catalog.member.status().conf;
+      const to = (await call(app, "GET /groups")).json.deployment;
+      const { plan } = await holdMove(host, "a", { clusterId, to });
+      const response = await app.request("/groups/a/backup");
+      const backup = await response.arrayBuffer();
+      await (await begin(app, "b", backup, plan))(0, -40);
+      await sleep(1_000);
+      for (const app of apps) {
+        const { pending } = (await call(app, "GET /groups")).json;
+        assertEquals(pending.filter((it: string) => it.includes('"b"')), [
+          'Group "b" is arriving from another cluster. If its move was interrupted, finish or cancel it in that source cluster, which lists the command',
+        ]);
+      }
     }));
 
   it("let a new version be deployed while a group is fenced", () =>

@@ -92,7 +92,7 @@ describePages("the runbooks for one tenant", {
     "Move a tenant": "has_order 4 2; refuses 1 2 groupMoved",
     "Finish or cancel a move": adapt(`
       has_data 1 2 3; refuses 4 acme groupMoved
-      while in_west groups | grep "being restored"; do sleep 1; done
+      while in_west groups | grep "is arriving"; do sleep 1; done
       interrupt_move acme deleting
       ${MOVE} --cancel 2>&1 | grep "without --cancel"
       ${MOVE}
