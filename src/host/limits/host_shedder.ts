@@ -27,6 +27,8 @@ const ONSET_SHARE = 0.8;
 const ONSET_SLOWDOWN = 1.5;
 /** The weight of the latest call in the moving averages. */
 const WEIGHT = 1 / 8;
+/** Probes take at most this fraction of the estimated capacity. */
+const PROBE_SHARE = 0.2;
 
 type TimedCall = Record<
   "admittedAt" | "aheadCount" | "quickMs" | "ticket",
@@ -44,6 +46,7 @@ export class HostBacklog {
   #waitedMs = 0;
   #aheadCount = 0;
   #measuredAt = 0;
+  #probeAt = 0;
   #isShedding = false;
 
   /** Corrects `count`, from which only served calls are subtracted at once. */
@@ -81,12 +84,22 @@ export class HostBacklog {
     return this.#isShedding ? waitMs : 0;
   }
 
+  /**
+   * Returns true if a call should pass although it would be refused. A stall makes
+   * calls look costly, and only a quick call can show that it is over.
+   */
+  takeProbe(now: number): boolean {
+    if (now < this.#probeAt) return false;
+    this.#probeAt = now + this.#waitedMs / this.#aheadCount / PROBE_SHARE;
+    return true;
+  }
+
   get #isCrowded(): boolean {
     return this.members.size >= MIN_WAITING_GROUPS;
   }
 
   #reset(): void {
-    this.#waitedMs = this.#aheadCount = 0;
+    this.#waitedMs = this.#aheadCount = this.#probeAt = 0;
     this.leastMs = Infinity;
     this.#isShedding = false;
   }
@@ -131,8 +144,11 @@ export class MemberShedder extends LoadShedder {
       signal ? host.patience.ms(now) : Infinity,
     );
     const queue = { count: host.count, leftMs, waitMs: host.waitMs(leftMs) };
-    const refusal = this.check(now + leftMs, action, outcome) ??
-      refuseLongWait(queue, `${action} on this busy host`, outcome);
+    let refusal = this.check(now + leftMs, action, outcome);
+    if (refusal === null) {
+      refusal = refuseLongWait(queue, `${action} on this busy host`, outcome);
+      if (refusal !== null && host.takeProbe(now)) return null;
+    }
     if (refusal !== null) host.patience.renew(now);
     return refusal;
   }
@@ -156,10 +172,11 @@ export class MemberShedder extends LoadShedder {
     const host = this.#host;
     host.patience.served();
     if (host.count > 0) host.count--;
-    const [timed] = this.#timed;
-    if (timed === undefined || ticket < timed.ticket) return;
-    this.#timed.shift();
-    host.measure(timed, this.clock.now());
+    // An overtaken call is lost or has failed, so its age is not a wait.
+    while ((this.#timed[0]?.ticket ?? Infinity) <= ticket) {
+      const timed = this.#timed.shift();
+      if (timed?.ticket === ticket) host.measure(timed, this.clock.now());
+    }
   }
 
   override expired(): void {
