@@ -184,8 +184,10 @@ export class Reads<Q, A> {
       } else this.#enqueue(read);
     });
     const { budget } = this.#context.engine;
+    // One write can rerun many live queries, so they wait for the next turn
+    // instead of overtaking other reads.
     const canServeNow = consistency !== "linearizable" &&
-      !this.#waitsForTurn(query) && this.canServe;
+      !this.#isLive(query) && this.canServe;
     if (canServeNow && budget.admit(this)) runDetached(() => this.serve());
     // A quiesced member enforces no deadlines, so wake it if reads remain
     // pending, for example behind a slow query.
@@ -302,8 +304,10 @@ export class Reads<Q, A> {
     enqueue: (read: Read<Q, A>) => void,
   ): Promise<A> {
     // Barriers cost the machine nothing, and health checks and feeds rely on them.
+    // Live queries limit their own runs, and a refusal would end them.
+    const mayShed = query !== null && !this.#isLive(query.value);
     const refusal = this.#checkLimits(wait) ??
-      (query && this.#shedder.checkCall(wait, "Cannot read"));
+      (mayShed ? this.#shedder.checkCall(wait, "Cannot read") : null);
     if (refusal !== null) return this.#calls.refuse(refusal);
     return new Promise((resolve, reject) => {
       const read = new Read<Q, A>(query, wait, resolve, reject);
@@ -471,11 +475,7 @@ export class Reads<Q, A> {
     return runnable;
   }
 
-  /**
-   * True for a live query. One write can rerun many live queries, so they wait
-   * for the next turn instead of overtaking other reads.
-   */
-  #waitsForTurn(query: Q): boolean {
+  #isLive(query: Q): boolean {
     return this.#context.runner.internals.defined !== undefined &&
       isObject(query) && query.subscriber !== undefined;
   }
