@@ -22,6 +22,7 @@ import {
 } from "./protocol.ts";
 import {
   type LanePlace,
+  msUntilAborted,
   notSentError,
   type RemoteCall,
   type RequestEnd,
@@ -190,7 +191,10 @@ class Lane {
       const ms = Math.ceil(Math.min(deadlineOf(entry), expiresAt) - now);
       const woken = new Promise<void>((wake) => entry.wake = wake);
       await within(woken, Math.max(0, ms), { clock }).catch(noop);
-      const leftMs = deadlineOf(entry) - clock.now();
+      const leftMs = Math.min(
+        deadlineOf(entry) - clock.now(),
+        msUntilAborted(entry.calls, clock.now()),
+      );
       if (leftMs <= this.#marginOf(entry)) return this.#expire(entry);
     }
     await this.#send(entry);

@@ -75,6 +75,8 @@ export interface Client<C, Q, E> {
 
 const { forward: _, minIndex: __, ...QUERY_OPTIONS } = READ_OPTIONS;
 const WATCH_OPTIONS = { after: z.string(), signal: abortSignal() };
+/** A signal may have spent most of its time before its first call. */
+const MIN_PATIENCE_MS = 1_000;
 
 export function createHttpClient<C, Q, E>(http: HttpContext): Client<C, Q, E> {
   const failover = new Failover(http.addresses, http.clock);
@@ -85,7 +87,15 @@ export function createHttpClient<C, Q, E>(http: HttpContext): Client<C, Q, E> {
     const order = type === "command" && typeof http.headers === "function"
       ? new HeaderOrder(http.clock)
       : undefined;
-    const caller = { type, http, queue, order };
+    const firstUses = new WeakMap<AbortSignal, number>();
+    const caller = {
+      type,
+      http,
+      queue,
+      order,
+      firstUses,
+      patienceMs: Infinity,
+    };
     return (call: NamedCall, options: ReadOptions) =>
       enqueue(caller, call, options);
   };
@@ -116,15 +126,24 @@ export function createHttpClient<C, Q, E>(http: HttpContext): Client<C, Q, E> {
 interface Caller extends Pick<RequestContext, "http" | "type"> {
   readonly queue: CallQueue;
   readonly order: HeaderOrder | undefined;
+  readonly firstUses: WeakMap<AbortSignal, number>;
+  /**
+   * How long after its first use the last signal has timed out, unless a call has
+   * waited much longer since. `AbortSignal.timeout` does not reveal its time.
+   */
+  patienceMs: number;
 }
 
 async function enqueue(
-  { http, order, queue, type }: Caller,
+  caller: Caller,
   call: NamedCall,
   { consistency, signal, timeoutMs = TIMEOUT_MS }: ReadOptions,
 ): Promise<Reply> {
+  const { firstUses, http, order, queue, type } = caller;
   const isCommand = type === "command";
-  const deadline = http.clock.now() + timeoutMs;
+  const now = http.clock.now();
+  const patienceMs = signal ? caller.patienceMs : Infinity;
+  const since = (signal && firstUses.get(signal)) ?? now;
   const { length, sent } = isCommand ? encodeCommand(call) : encodeQuery(call);
   signal?.throwIfAborted();
   // A `headers` function must run here, in the caller's asynchronous context.
@@ -139,8 +158,9 @@ async function enqueue(
       length,
       headers,
       consistency,
-      deadline,
-      timeoutMs,
+      deadline: now + timeoutMs,
+      abortsAt: since + patienceMs,
+      timeoutMs: Math.min(timeoutMs, patienceMs),
       signal,
       shareKey: isCommand
         ? headersKey
@@ -151,7 +171,14 @@ async function enqueue(
       reject,
     })
   );
-  return await (signal ? unlessAborted(replied, signal) : replied);
+  if (!signal) return await replied;
+  firstUses.set(signal, since);
+  return await unlessAborted(replied, signal).finally(() => {
+    const endedAt = http.clock.now();
+    if (signal.reason?.name === "TimeoutError") {
+      caller.patienceMs = Math.max(endedAt - since, MIN_PATIENCE_MS);
+    } else if (endedAt - now > 2 * patienceMs) caller.patienceMs = Infinity;
+  });
 }
 
 /** The client knows the names only as types, so almost any name is a method. */

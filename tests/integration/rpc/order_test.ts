@@ -356,3 +356,31 @@ describe("An order in a request without a session", () => {
     assertEquals((await post(query)).index, index);
   }, DEFAULTS);
 });
+
+describe("Commands that time out during an outage", () => {
+  test("do not shorten the wait of patient ones", async (world) => {
+    let isDown = false;
+    const { add } = world.sharing({
+      async fetch(url, init) {
+        while (isDown) await sleep(100);
+        return await world.fetch(url, init);
+      },
+    }).commands;
+    const { signal: shutdown } = new AbortController();
+    await add(0, { signal: shutdown });
+    isDown = true;
+    const random = seededRandom(1);
+    const patient: Promise<boolean>[] = [];
+    for (let count = 0; count < 200; count++) {
+      add(0, { signal: AbortSignal.timeout(1_000) }).catch(() => {});
+      if (random() < 0.05) {
+        const options = count % 2 ? { signal: shutdown } : {};
+        patient.push(add(1, options).then(() => true, () => false));
+      }
+      await sleep(30);
+    }
+    isDown = false;
+    assertEquals(await Promise.all(patient), patient.map(() => true));
+    assert(patient.length > 5);
+  }, DEFAULTS);
+});

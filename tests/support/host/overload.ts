@@ -8,7 +8,7 @@ import { assert, assertEquals } from "@std/assert";
 import { isRaftError } from "../../../src/contracts/errors.ts";
 import { microtasks, watch, type World } from "./world.ts";
 
-const GAVE_UP = new Error("The caller has given up");
+const GAVE_UP = new DOMException("The caller has given up", "TimeoutError");
 
 export interface Load {
   /** The time that the bottleneck spends on one call. */

@@ -7,6 +7,9 @@ import { serveCall } from "../../../../src/durable_object/encoding.ts";
 import type { WaitOptions } from "../../../../src/host/options.ts";
 import { defineMachine } from "../../../../src/machines/define/define_machine.ts";
 import type { Call } from "../../../../src/rpc/calls.ts";
+import type { ClientFor } from "../../../../src/rpc/client.ts";
+import { createHttpClient } from "../../../../src/rpc/http_client.ts";
+import { rpcApp } from "../../../../src/rpc/mod.ts";
 import { Journal } from "../../../support/host/machines.ts";
 import {
   abortAfter,
@@ -65,11 +68,17 @@ async function scatter(world: World): Promise<() => TestGroup> {
   return () => present(members[Math.floor(200 * world.clock.random())]);
 }
 
-async function namedCaller(world: World, role: string): Promise<Caller> {
-  const newWorker = defineMachine({
-    state: {},
-    commands: { work: { run: () => world.clock.skip(COST_MS) } },
+function defineWorker(world: World) {
+  const run = () => world.clock.skip(COST_MS);
+  return defineMachine({
+    state: { count: 0 },
+    commands: { add: { run: (state) => ++state.count }, work: { run } },
+    queries: { count: (state) => state.count, look: run },
   });
+}
+
+async function startWorker(world: World, role: string) {
+  const newWorker = defineWorker(world);
   const members = [1, 2, 3].map(memberAt);
   const all = await world.value(
     Promise.all(members.map(({ id }) =>
@@ -82,8 +91,26 @@ async function namedCaller(world: World, role: string): Promise<Caller> {
     )),
   );
   await world.value(Promise.all(all.map(({ ready }) => ready)));
-  const member = present(all.find((it) => it.status().role === role));
+  return present(all.find((it) => it.status().role === role));
+}
+
+async function namedCaller(world: World, role: string): Promise<Caller> {
+  const member = await startWorker(world, role);
   return (options) => member.commands.work(undefined, options);
+}
+
+async function connectToWorker(world: World) {
+  const app = rpcApp(await startWorker(world, "leader"), {
+    expose: ["work", "look"],
+    authorize: () => "ada",
+  });
+  return createHttpClient({
+    addresses: ["http://a"],
+    clock: world.clock,
+    fetch: async (url, init) => await app.request(url, init),
+    headers: {},
+    sharing: "task",
+  }) as ClientFor<ReturnType<typeof defineWorker>>;
 }
 
 const PATHS: Record<string, (world: World) => Promise<Caller>> = {
@@ -112,6 +139,14 @@ const PATHS: Record<string, (world: World) => Promise<Caller>> = {
   "scattered reads": async (world) => {
     const pick = await scatter(world);
     return (options) => pick().read(null, options);
+  },
+  "remote commands": async (world) => {
+    const { commands } = await connectToWorker(world);
+    return (options) => commands.work(undefined, options);
+  },
+  "remote queries": async (world) => {
+    const { queries } = await connectToWorker(world);
+    return (options) => queries.look(undefined, options);
   },
 };
 
@@ -208,6 +243,33 @@ describe("A host with many groups", () => {
       const { failed, refused } = await load(world, 0.02, 30, call);
       assertEquals([failed, refused], [0, 0]);
       await run(world, loops);
+    }));
+});
+
+describe("A live query", () => {
+  it("outlasts an overload of reads", () =>
+    withSeed(1, async (world) => {
+      const member = await startWorker(world, "leader");
+      const ending = new AbortController();
+      const follow = async () => {
+        const { signal } = ending;
+        let last = 0;
+        for await (last of member.live.count(undefined, { signal }));
+        return last;
+      };
+      const followed = follow();
+      followed.catch(() => {});
+      const writes = offer(world, {
+        call: () => member.commands.add(),
+        costMs: 200,
+        durationMs: 15_000,
+        factor: 1,
+      });
+      const look = () => member.queries.look();
+      assert((await load(world, 3, 15, look)).refused > 0);
+      await run(world, writes.then(() => delay(world, 1_000)));
+      ending.abort();
+      assertEquals(await followed, await world.value(member.queries.count()));
     }));
 });
 
