@@ -1,4 +1,4 @@
-import { afterEach, describe, it } from "node:test";
+import { describe, it } from "node:test";
 import {
   assert,
   assertEquals,
@@ -43,16 +43,10 @@ const newSender = defineMachine({
 });
 
 describe("startTestCluster", () => {
-  // Node 20 has no `await using`.
-  let running: AsyncDisposable | undefined;
-  const start: typeof startTestCluster = async (newMachine, options) =>
-    running = await startTestCluster(newMachine, options);
-  afterEach(() => running?.[Symbol.asyncDispose]());
-
   it("freezes the handlers' clock between calls of advance()", async () => {
     const now = new Date("2030-01-01T00:00:00Z");
     const real = [Date, Date.now, performance.now];
-    const cluster = await start(newAlarm, { now });
+    await using cluster = await startTestCluster(newAlarm, { now });
     assertEquals(await cluster.member(1).commands.date(), now);
     await Promise.all([cluster.advance(2), cluster.advance(3)]);
     assertEquals(cluster.now, now.getTime() + 5);
@@ -65,7 +59,7 @@ describe("startTestCluster", () => {
     const real = names.map((name) => [name, Reflect.get(globalThis, name)]);
     for (const name of names) Reflect.set(globalThis, name, () => {});
     try {
-      const cluster = await start(newAlarm, { now: 0 });
+      await using cluster = await startTestCluster(newAlarm, { now: 0 });
       const leader = await cluster.leader();
       await leader.commands.set({ inMs: MINUTE });
       await cluster.crash(leader.id);
@@ -78,7 +72,7 @@ describe("startTestCluster", () => {
   });
 
   it("fires timers in order and at their due time, on all members", async () => {
-    const cluster = await start(newAlarm, { now: 0 });
+    await using cluster = await startTestCluster(newAlarm, { now: 0 });
     await cluster.member(1).commands.set({ inMs: MINUTE, repeats: true });
     await cluster.member(2).commands.set({ inMs: 1.5 * MINUTE });
     await cluster.advance(MINUTE - 1);
@@ -98,7 +92,7 @@ describe("startTestCluster", () => {
       commands: { work: { run: () => work() } },
       queries: { nothing: () => null },
     });
-    const cluster = await start(newCaller, { size: 1 });
+    await using cluster = await startTestCluster(newCaller, { size: 1 });
     const { commands, queries } = cluster.member(1);
     const call = new Promise((resolve) =>
       work = () =>
@@ -113,7 +107,7 @@ describe("startTestCluster", () => {
 
   it("skips a century between two timers", async () => {
     const century = 36_525 * 24 * 60 * MINUTE;
-    const cluster = await start(newAlarm, { now: 0, size: 1 });
+    await using cluster = await startTestCluster(newAlarm, { now: 0, size: 1 });
     await cluster.member(1).commands.set({ inMs: century });
     await cluster.advance(2 * century);
     assertEquals(await cluster.member(1).queries.rings(), [century]);
@@ -121,7 +115,7 @@ describe("startTestCluster", () => {
 
   for (const fault of ["stop", "crash"] as const) {
     it(`keeps timers and data across a ${fault} of the leader`, async () => {
-      const cluster = await start(newAlarm, { now: 0 });
+      await using cluster = await startTestCluster(newAlarm, { now: 0 });
       const first = await cluster.leader();
       await first.commands.set({ inMs: MINUTE });
       await cluster[fault](first.id);
@@ -134,7 +128,7 @@ describe("startTestCluster", () => {
   }
 
   it("ignores a leader that is cut off", async () => {
-    const cluster = await start(newAlarm, { now: 0 });
+    await using cluster = await startTestCluster(newAlarm, { now: 0 });
     const { commands, id } = await cluster.leader();
     await commands.set({ inMs: MINUTE });
     const others = [1, 2, 3].filter((other) => other !== id);
@@ -150,7 +144,7 @@ describe("startTestCluster", () => {
   });
 
   it("fires a timer late if the cluster was down when it was due", async () => {
-    const cluster = await start(newAlarm, { now: 0 });
+    await using cluster = await startTestCluster(newAlarm, { now: 0 });
     await cluster.member(1).commands.set({ inMs: MINUTE });
     await cluster.stop();
     await cluster.advance(5 * MINUTE);
@@ -161,7 +155,7 @@ describe("startTestCluster", () => {
 
   it("fires a timer after a quiesced group has lost its leader", async () => {
     const tuning = { quiesceTicks: 25 };
-    const cluster = await start(newAlarm, { now: 0, tuning });
+    await using cluster = await startTestCluster(newAlarm, { now: 0, tuning });
     await cluster.member(1).commands.set({ inMs: MINUTE });
     await until(() => cluster.members.every((it) => it.status().quiesced));
     await cluster.crash((await cluster.leader()).id);
@@ -170,7 +164,9 @@ describe("startTestCluster", () => {
   });
 
   it("lets a quiesced member notice that it is cut off", async () => {
-    const cluster = await start(newAlarm, { tuning: { quiesceTicks: 25 } });
+    await using cluster = await startTestCluster(newAlarm, {
+      tuning: { quiesceTicks: 25 },
+    });
     await until(() => cluster.members.every((it) => it.status().quiesced));
     cluster.network.partition([cluster.address(1)], [
       cluster.address(2),
@@ -180,19 +176,22 @@ describe("startTestCluster", () => {
   });
 
   it("starts from a backup, with its timers and a new history", async () => {
-    const old = await start(newAlarm, { now: 0, size: 1 });
+    await using old = await startTestCluster(newAlarm, { now: 0, size: 1 });
     await old.member(1).commands.set({ inMs: MINUTE });
     const backup = (await old.member(1).backup()).chunks();
     const { historyId } = old.member(1).status();
-    const cluster = await start(newAlarm, { backup, now: 5 * MINUTE })
-      .finally(() => old.stop());
+    await using cluster = await startTestCluster(newAlarm, {
+      backup,
+      now: 5 * MINUTE,
+    });
+    await old.stop();
     await cluster.advance(0);
     assertEquals(await cluster.member(3).queries.rings(), [5 * MINUTE]);
     assertNotEquals(cluster.member(3).status().historyId, historyId);
   });
 
   it("does not count a stop of all members as a crash of a task", async () => {
-    const cluster = await start(newSender, { size: 1 });
+    await using cluster = await startTestCluster(newSender, { size: 1 });
     const nextAttempt = () =>
       new Promise((resolve) =>
         cluster.member(1).work({
@@ -208,7 +207,7 @@ describe("startTestCluster", () => {
 
   for (const size of [1, 3]) {
     it(`waits for a worker that has just started, in a group of ${size}`, async () => {
-      const cluster = await start(newSender, { now: 0, size });
+      await using cluster = await startTestCluster(newSender, { now: 0, size });
       const leader = await cluster.leader();
       const times: number[] = [];
       await leader.commands.add();
@@ -222,7 +221,7 @@ describe("startTestCluster", () => {
     });
 
     it(`waits for calls and leader jobs that have just started, in a group of ${size}`, async () => {
-      const cluster = await start(newAlarm, { now: 0, size });
+      await using cluster = await startTestCluster(newAlarm, { now: 0, size });
       const leader = await cluster.leader();
       const { commands, queries } = cluster.member(leader.id % size + 1);
       const set = () => commands.set({ inMs: 1 });
@@ -236,7 +235,7 @@ describe("startTestCluster", () => {
 
   it("advances past a call that never ends", async () => {
     const limits = { timeoutMs: 1_000 };
-    const cluster = await start(newAlarm, { limits, size: 1 });
+    await using cluster = await startTestCluster(newAlarm, { limits, size: 1 });
     const { commands, queries } = cluster.member(1);
     const timeoutMs = 60 * MINUTE;
     await commands.set({ inMs: 1, repeats: true }, { timeoutMs });
@@ -251,7 +250,7 @@ describe("startTestCluster", () => {
       commands: {},
       queries: { count: (state) => state.rings.length },
     });
-    const cluster = await start(newAlarm, { size: 1 });
+    await using cluster = await startTestCluster(newAlarm, { size: 1 });
     await cluster.member(1).commands.ring({ inMs: 0, repeats: false });
     const upgraded = await cluster.restart(1, newCounter);
     assertEquals(await upgraded.queries.count(), 1);
@@ -259,7 +258,7 @@ describe("startTestCluster", () => {
   });
 
   it("passes the fake time to dueCommands()", async () => {
-    const cluster = await start(() => new KvMachine(), {
+    await using cluster = await startTestCluster(() => new KvMachine(), {
       size: 1,
     });
     const member = cluster.member(1);
@@ -293,7 +292,7 @@ describe("startTestCluster", () => {
       snapshot = () => new Uint8Array();
       restore() {}
     }
-    const cluster = await start(() => new Bell());
+    await using cluster = await startTestCluster(() => new Bell());
     await cluster.advance(0);
     const { id } = await cluster.leader();
     cluster.machine(id).isSlow = true;
@@ -311,7 +310,7 @@ describe("startTestCluster", () => {
       state: {},
       commands: { loop: { run: (_, __, ctx) => ctx.after(0, "loop") } },
     });
-    const cluster = await start(newLoop, {
+    await using cluster = await startTestCluster(newLoop, {
       size: 1,
       limits: { timeoutMs: 1_000 },
     });
@@ -331,7 +330,7 @@ describe("startTestCluster", () => {
       TypeError,
       "newMachine",
     );
-    const cluster = await start(newAlarm, { size: 1 });
+    await using cluster = await startTestCluster(newAlarm, { size: 1 });
     assertThrows(() => cluster.member(0), RangeError, "expected 1 to 1");
     await assertRejects(() => cluster.advance(-1), RangeError, "ms");
   });
