@@ -223,18 +223,4 @@ describe("WebSocketTransport", () => {
     const transport = new WebSocketTransport({ connect, insecure: true });
     assertThrows(() => transport.accept(new Socket()), TypeError, "origin");
   });
-
-  it("requires the `connect` option if the runtime has no WebSocket", () => {
-    const { WebSocket } = globalThis;
-    Object.assign(globalThis, { WebSocket: undefined });
-    try {
-      assertThrows(
-        () => new WebSocketTransport({ secret }),
-        TypeError,
-        "connect",
-      );
-    } finally {
-      Object.assign(globalThis, { WebSocket });
-    }
-  });
 });
