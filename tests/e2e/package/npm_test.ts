@@ -100,9 +100,10 @@ before(async () => {
   writeFileSync(join(project, "package.json"), "{}");
   writeFileSync(join(project, "program.mjs"), PROGRAM);
   const flags = ["--ignore-scripts", "--no-audit", "--prefer-offline"];
-  const others = ["zod@4", "typescript@5", "@types/node@26", "esbuild@0.25"];
+  // `export_all.mjs` calls the compiler API that TypeScript 7 has replaced.
+  const others = ["zod@4", "typescript@6", "@types/node@26", "esbuild@0.28"];
   tarball = buildNpmPackage(project);
-  // The rest of the tests run on the oldest supported Hono 5.
+  // The rest of the tests run on the oldest supported Hono.
   run("npm", "install", ...flags, tarball, `hono@${OLDEST_HONO}`, ...others);
 });
 
@@ -143,7 +144,7 @@ describe("A copy of examples/kv in a project with only the npm package", () => {
     writeFileSync(routes, code.replace("return app;", `${route}$&`));
     writeFileSync(join(folder, "package.json"), '{ "type": "module" }');
     // None of these provides a module that the example could import.
-    const forTsc = ["typescript@5", "@types/node@26", "@types/ws@8"];
+    const forTsc = ["typescript@7", "@types/node@26", "@types/ws@8"];
     const install = ["install", "--no-audit", "--prefer-offline"];
     runIn(folder, "npm", ...install, tarball, ...forTsc);
   });
@@ -190,7 +191,7 @@ describe("A project with development tools", () => {
     cpSync("tests/support/e2e/dev_tools", folder, { recursive: true });
     writeFileSync(join(folder, "package.json"), '{ "type": "module" }');
     const flags = ["--ignore-scripts", "--no-audit", "--prefer-offline"];
-    const tools = ["jest@30.5.2", "vite@6.4.6", "zod@4"];
+    const tools = ["jest@30.5.2", "vite@8.4.6", "zod@4"];
     runIn(folder, "npm", "install", ...flags, tarball, ...tools);
   });
 
