@@ -55,6 +55,7 @@ export function withCompiledPackage<T>(use: (folder: string) => T): T {
     inlineVersion(folder);
     repairDeclarations(folder);
     importSharedTypes(folder);
+    referenceNodeTypes(folder);
     return use(folder);
   } finally {
     rmSync(work, { recursive: true });
@@ -99,6 +100,18 @@ function importSharedTypes(folder: string): void {
   for (const file of readEntryPoints().values()) {
     appendFileSync(join(folder, file.replace(/\.ts$/, ".d.ts")), imports);
   }
+}
+
+/** Since TypeScript 6, tsc loads `@types/node` only if something asks for it. */
+function referenceNodeTypes(folder: string): void {
+  const reference = '/// <reference types="node" />\n';
+  // `deno pack` may put an import on the last line of a comment.
+  const nodeImport = /(?:^|\*\/ )import [^"]*"node:/m;
+  editFiles(
+    folder,
+    ".d.ts",
+    (code) => nodeImport.test(code) ? reference + code : code,
+  );
 }
 
 /** Edits each file below a folder whose name ends with `suffix`. */
