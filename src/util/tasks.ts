@@ -54,21 +54,6 @@ export async function inParallel<T>(
   await Promise.all(Array.from({ length }, next));
 }
 
-/** The result of {@linkcode withResolvers}. */
-export interface Resolvers<T> {
-  readonly promise: Promise<T>;
-  readonly resolve: (value: T) => void;
-  readonly reject: (error: unknown) => void;
-}
-
-/** `Promise.withResolvers`, which Node 20 does not have. */
-export function withResolvers<T = void>(): Resolvers<T> {
-  let resolve: Resolvers<T>["resolve"] = noop;
-  let reject: Resolvers<T>["reject"] = noop;
-  const promise = new Promise<T>((...both) => [resolve, reject] = both);
-  return { promise, resolve, reject };
-}
-
 /** Returns a function that runs each task once all earlier ones have settled. */
 export function serialQueue(): <T>(task: () => T | Promise<T>) => Promise<T> {
   let last = Promise.resolve();

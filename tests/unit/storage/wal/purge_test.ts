@@ -10,7 +10,6 @@ import {
   createGroup,
   metaAt,
 } from "../../../../src/testing/suites/storage_samples.ts";
-import { withResolvers } from "../../../../src/util/tasks.ts";
 import type { WalStorageOptions } from "../../../../storage/wal/mod.ts";
 import { DEPLOYMENT, walOn } from "../../../support/storage/wal/fixtures.ts";
 import { FakeFileSystem } from "../../../support/storage/wal/fake_file_system.ts";
@@ -104,7 +103,7 @@ describe("A purge of the write-ahead log", () => {
 
   it("waits for a read of an old segment", async () => {
     const { disk, storage } = await openUsed();
-    const gate = withResolvers();
+    const gate = Promise.withResolvers<void>();
     disk.onOperation = ({ type }) => {
       if (type !== "read") return;
       disk.onOperation = () => {};
