@@ -1,6 +1,6 @@
 /** The HTTP interface of the example, on three members in one process. */
 import { Buffer } from "node:buffer";
-import { describe, it } from "node:test";
+import { describe, it, mock } from "node:test";
 import { setImmediate } from "node:timers";
 import { RaftHost } from "@balsa/raft";
 import { startCatalog } from "@balsa/raft/catalog";
@@ -638,16 +638,19 @@ describe("The example's watches", () => {
   it(
     "end when nobody listens",
     onMembers(async ({ call, member }) => {
-      const { watchers } = member(1).machine;
+      const watch = mock.method(member(1).machine, "watch");
       const client = new AbortController();
       await call("HEAD /watch");
       const events = new EventReader(
         await call("GET /watch", { signal: client.signal }),
       );
       await events.next();
-      await until(() => watchers.size > 0);
+      await until(() => watch.mock.callCount() > 0);
+      const { arguments: [options], result } = present(watch.mock.calls[0]);
+      assertEquals(options?.signal?.aborted, false);
       client.abort();
-      await until(() => watchers.size === 0);
+      assertEquals((await result?.next())?.done, true);
+      assertEquals(watch.mock.callCount(), 1);
     }),
   );
 });
