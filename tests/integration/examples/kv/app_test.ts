@@ -476,9 +476,9 @@ describe("The example's errors", () => {
       assertEquals(await stale.text(), "old");
       assert(Number(stale.headers.get("balsa-applied")) > 0);
       assert(stale.headers.has("balsa-age-ms"));
-      const missing = await call("GET /kv/none?consistency=stale", { to });
+      const missing = call("GET /kv/none?consistency=stale", { to });
       await assertError(missing, 404, "noSuchKey");
-      assert(Number(missing.headers.get("balsa-applied")) > 0);
+      assert(Number((await missing).headers.get("balsa-applied")) > 0);
     }),
   );
 
