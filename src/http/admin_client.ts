@@ -226,7 +226,12 @@ export class AdminClient {
         : `${message}; data: ${JSON.stringify(data)}`;
       const hasSentToken = Object.keys(this.#address.headers ?? {})
         .some((name) => name.toLowerCase() === "authorization");
-      const advice = adviseOnCode(code, this.#names, hasSentToken);
+      const advice = adviseOnCode(
+        code,
+        this.#names,
+        hasSentToken,
+        `${this.#address.url}`,
+      );
       return { status, body, error, text, advice, message: text + advice };
     }
     const isPage = body.trimStart().startsWith("<");

@@ -12,6 +12,7 @@ export interface SettingNames {
   /** Where the token of a request comes from. */
   readonly token: string;
   readonly ca: string;
+  readonly cert: string;
   /** All settings that turn TLS on. */
   readonly tls: string;
 }
@@ -21,6 +22,7 @@ export const OPTION_NAMES: SettingNames = {
   credentials: "a token in `headers`, or `cert`",
   token: "the token in `headers`",
   ca: "`ca`",
+  cert: "`cert`",
   tls: "`ca` and `cert`",
 };
 
@@ -43,10 +45,13 @@ export function adviseOnCode(
   code: string,
   names: SettingNames,
   hasSentToken: boolean,
+  url: string,
 ): string {
   if (code === "unauthorized") {
+    // A server that requires a client certificate responds with the same code.
+    const cert = url.startsWith("https://") ? `, or ${names.cert}` : "";
     return hasSentToken
-      ? `; check ${names.token}`
+      ? `; check ${names.token}${cert}`
       : `; use ${names.credentials}`;
   }
   if (code === "noSuchGroup") {

@@ -10,7 +10,6 @@ import { bundleOf } from "../../../tools/programs.ts";
 import { type Command, TestProcess } from "../../support/e2e/process.ts";
 import { commandFor } from "../../support/e2e/runtimes.ts";
 import { withSite } from "../../support/recovery/support.ts";
-import { requires } from "../../support/requires.ts";
 
 type Env = Record<string, string>;
 
