@@ -50,7 +50,7 @@ jobs:
           - { task: "test:integration", deno: latest }
           - { task: "verify bun:tests", bun: 1.4.0 }
           - { task: "verify bun:tests", bun: latest }
-          - { task: "verify node:tests", node: 26.0.0 }
+          - { task: "verify node:tests", node: 26.1.0 }
           - { task: "verify node:tests", node: latest }
     steps:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0

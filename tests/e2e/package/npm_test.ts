@@ -39,8 +39,7 @@ addExtension({ tag: 2, decode: () => "own" });
 void [Request, Response];
 const before = new Set(Reflect.ownKeys(globalThis));
 for (const specifier of ${JSON.stringify(IMPORTS)}) {
-  const isTooOld = specifier.endsWith("/sqlite") && parseInt(process.versions.node) < 24;
-  if (!isTooOld) await import(specifier);
+  await import(specifier);
 }
 const added = Reflect.ownKeys(globalThis).filter((key) => !before.has(key));
 
