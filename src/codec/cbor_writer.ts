@@ -46,8 +46,8 @@ export const RAW_TEXT_TAG = 0x62_616c;
 
 /**
  * Private tag for a bigint of more than {@linkcode MAX_STANDARD_BIGINT_BYTES}.
- * With the registered tags, cbor-x copies the whole number for each of its bytes,
- * so a long number in a command would block every member for minutes.
+ * With the registered tags, cbor-x 1.6.8 copies the whole number for each of its
+ * bytes, so a long number would block a member of an earlier release for minutes.
  */
 export const LONG_BIGINT_TAG = 0x62_616d;
 
@@ -323,8 +323,8 @@ export class CborWriter {
     }
     if (Number.isSafeInteger(value) && value !== 0) {
       if (value > 0) return this.#head(UINT, value);
-      // The decoder misreads negative integers below -2^32, so write these as
-      // floats.
+      // cbor-x 1.6.8, which earlier releases may have, misreads integers below
+      // -2^32, so write these as floats.
       if (value >= -TWO_POW_32) return this.#head(NEGATIVE, -1 - value);
     }
     this.float(value);

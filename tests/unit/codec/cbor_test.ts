@@ -203,7 +203,6 @@ describe("decodeStrictCbor()", () => {
   });
 
   it("decodes a very long integer in linear time", () => {
-    // cbor-x alone would need minutes.
     const value = 1n << 8_000_000n;
     for (const long of [value, -value]) {
       assertEquals(decodeCbor(encodeCbor(long)) === long, true);
