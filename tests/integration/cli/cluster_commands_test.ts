@@ -11,6 +11,7 @@ import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { balsa, type Ran, withServer } from "../../support/cli/run.ts";
 
 const READY = { ready: true };
+const NO_GROUPS = { groups: [], pending: [] };
 const MEMBERS = {
   version: 3,
   members: [1, 5].map((id) => ({
@@ -61,8 +62,12 @@ describe("The commands of balsa", () => {
     ["groups", "GET /groups"],
     ["groups create 7", 'POST /groups {"group":"7","force":false}'],
     ["groups create 7 --force", 'POST /groups {"group":"7","force":true}'],
-    ["groups delete 7 --yes", "DELETE /groups/7"],
-    ["groups delete 7 --force --yes", "DELETE /groups/7?force=yes"],
+    ["groups delete 7 --yes", "GET /groups", "DELETE /groups/7"],
+    [
+      "groups delete 7 --force --yes",
+      "GET /groups",
+      "DELETE /groups/7?force=yes",
+    ],
     ["clear-client till-4", "DELETE /clients/till-4"],
     ["members", "GET /members"],
     ["add h:4 h:6", ...[4, 6].map((n) => `POST /members {"admit":"h:${n}"}`)],
@@ -87,7 +92,8 @@ describe("The commands of balsa", () => {
   ];
   for (const [line, ...expected] of cases) {
     it(`send the right requests below the prefix for "${line}"`, async () => {
-      const { code, err, requests, tokens } = await run(line);
+      const body = line.startsWith("groups delete") ? NO_GROUPS : READY;
+      const { code, err, requests, tokens } = await run(line, body);
       assertEquals([code, err, requests], [0, "", expected]);
       assertEquals(tokens.at(-1), undefined);
     });
