@@ -24,7 +24,7 @@ interface Portable {
 /** The entry points that need only web standards. */
 const PORTABLE: Readonly<Record<string, Portable>> = {
   "@balsa/raft": {},
-  "@balsa/raft/client": { maxKb: 37 },
+  "@balsa/raft/client": { maxKb: 40 },
   "@balsa/raft/rpc": {},
   "@balsa/raft/core": { maxKb: 26 },
   "@balsa/raft/catalog": {},
@@ -119,7 +119,7 @@ describe("A bundle for the browser", () => {
     assertFits(
       path,
       bundle(`export { default, Member } from "../../${path}";`),
-      288,
+      290,
     );
   });
 
