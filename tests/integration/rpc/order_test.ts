@@ -3,6 +3,8 @@ import { describe } from "node:test";
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { Hono } from "hono";
 import { RaftError } from "../../../src/contracts/errors.ts";
+import type { RpcGroup } from "../../../src/host/access.ts";
+import type { AnyGroup } from "../../../src/host/raft_group.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
 import { seededRandom } from "../../../src/util/random.ts";
 import { scaled } from "../../support/effort.ts";
@@ -304,9 +306,10 @@ describe("The commands of a request that has failed", () => {
   test("stay together if only another identity's have run", async (world) => {
     let attempt = 0;
     const { member } = world;
-    const commandsOnce = member.commandsOnce.bind(member);
-    member.commandsOnce = (calls, options) =>
-      attempt <= 2 && calls.some((call) => call?.caller === "ada")
+    const group = member as AnyGroup as RpcGroup;
+    const commandsOnce = group.commandsOnce.bind(group);
+    group.commandsOnce = (calls, options) =>
+      attempt <= 2 && calls.some((call) => Object(call).caller === "ada")
         ? Promise.reject(new RaftError("noLeader", "Cannot propose"))
         : commandsOnce(calls, options);
     const rpc = rpcApp(member, {
