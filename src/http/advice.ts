@@ -76,7 +76,8 @@ export function explainFetchError(
       /^error sending request .*?\((Connect|SendRequest)\): (tcp connect error: )?/,
       "",
     )
-    .replace(/\. For more information, pass .*/, "");
+    // Bun and Node append advice on options of their own.
+    .replace(/\. For more information, pass .*|; if the root CA is .*/, "");
   return `${reason}; ${advise(reason, url, names)}`;
 }
 
