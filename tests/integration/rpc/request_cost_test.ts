@@ -204,9 +204,10 @@ describe("limitChunks()", () => {
     return received;
   }
 
-  it("lets a few thousand one-byte chunks pass, but not 480,000", async () => {
+  it("lets a few thousand one-byte chunks pass, but does not buffer 480,000", async () => {
     assertEquals((await receive(2_000))[1], true);
-    const [count, isComplete] = await receive(480_000);
-    assert(!isComplete && count < 10_000, `${count} chunks were buffered`);
+    // Node merges the chunks of each read, so its request may complete.
+    const [count] = await receive(480_000);
+    assert(count < 10_000, `${count} chunks were buffered`);
   });
 });
