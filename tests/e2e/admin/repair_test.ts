@@ -16,7 +16,9 @@ const HOSTILE = "b'; echo $HOME `id`";
 /** Splits the first group of a match into words, as a shell does. */
 function findWords(text: string, pattern: RegExp): string[] {
   const line = present(pattern.exec(text)?.[1]);
-  return `${execSync(`printf '%s\\n' ${line}`)}`.trimEnd().split("\n");
+  // Older versions of dash lack the $'…' of POSIX.1-2024.
+  return `${execSync(`printf '%s\\n' ${line}`, { shell: "bash" })}`.trimEnd()
+    .split("\n");
 }
 
 it("a release proceeds once its bad rows are repaired, whether some or all members run it", async () => {
