@@ -343,7 +343,7 @@ export class DraftBuilder {
    * Concurrent drafts get room in the order of their numbers, which all hosts
    * agree on. Otherwise, they could all fail because of each other.
    *
-   * @returns False while drafts that will fail, or that come later, hold the room.
+   * @returns False while drafts that will fail, or deleted groups, hold the room.
    * @throws {RaftError} If the state does not fit beside the earlier drafts.
    */
   #checkQuota(bytes: number): boolean {
@@ -354,18 +354,27 @@ export class DraftBuilder {
     // Always allow a state that is no larger than the one it replaces, so that
     // a move can be canceled even on a full host.
     if (bytes <= freedBytes) return true;
-    const earlier = [...this.#groups.list.all.values()].filter(isDraft)
+    const entries = [...this.#groups.list.all.values()];
+    const drafts = entries.filter(isDraft)
       .map((draft) => ({ name: draft.name, number: groupOf(draft) ?? group }))
-      .filter(({ number }) => number < group)
       .sort((a, b) => a.number - b.number);
-    let usedBytes = memory.visibleBytes;
-    for (const { name } of earlier) {
-      const growth = sizeOf(name) - sizeOf(name.slice(DRAFT_PREFIX.length));
-      if (usedBytes + growth <= memory.maxBytes) usedBytes += growth;
-    }
-    usedBytes -= freedBytes;
+    // An unclaimed group is hidden, but stays until an operator deletes it.
+    let plannedBytes = entries.filter(({ stage }) => stage === "unclaimed")
+      .reduce((sum, { name }) => sum + sizeOf(name), memory.visibleBytes);
+    let replacedBytes = 0;
+    const plan = (draft: { name: string }) => {
+      const oldBytes = sizeOf(draft.name.slice(DRAFT_PREFIX.length));
+      const total = plannedBytes + sizeOf(draft.name) - oldBytes;
+      if (total > memory.maxBytes) return;
+      plannedBytes = total;
+      replacedBytes += oldBytes;
+    };
+    drafts.filter(({ number }) => number < group).forEach(plan);
+    const usedBytes = plannedBytes - freedBytes;
     checkRoom(this.#groups.options, { name, bytes, usedBytes });
-    return memory.usedBytes - freedBytes <= memory.maxBytes;
+    plannedBytes = usedBytes + bytes;
+    drafts.filter(({ number }) => number > group).forEach(plan);
+    return memory.usedBytes - freedBytes - replacedBytes <= memory.maxBytes;
   }
 
   #statusOf(name: string): GroupStatus | undefined {

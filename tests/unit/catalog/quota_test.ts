@@ -46,6 +46,27 @@ describe("an oversubscribed host", () => {
       await tenants[7]?.commands.save({ key: 10, bytes: ROW });
     }));
 
+  it("lets concurrent replacements use the room of the groups that they replace", () =>
+    withHosts(3, async (hosts) => {
+      const host = () => ({ limits: { maxStateBytes: 9.5 * ROW } });
+      const { servers, tenants } = await startTenants(hosts, 2, { host });
+      const backups = [];
+      for (const tenant of tenants) {
+        await tenant.commands.save({ key: 1, bytes: 4 * ROW });
+        backups.push(await tenant.backup());
+        await tenant.commands.save({ key: 1, bytes: 3 * ROW });
+      }
+      const restored = await Promise.all(
+        backups.map((backup, at) =>
+          present(servers[at]).catalog
+            .create(`tenant-${at}`, { backup, replace: true, timers: "keep" })
+        ),
+      );
+      for (const member of restored) {
+        assert(present(member.status().stateBytes) >= 4 * ROW);
+      }
+    }));
+
   for (const hostCount of [1, 3]) {
     it(`lets as many concurrent restores succeed as fit on ${hostCount} hosts`, async () => {
       const draw = drawFrom(hostCount);
