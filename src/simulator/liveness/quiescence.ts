@@ -154,7 +154,11 @@ export async function serveAfterHibernation(
   const dead = random.shuffle(hosts).find((one) => areQuorate(world, [one]));
   if (dead !== undefined) world.crash(dead);
   for (const group of groups) {
-    const left = group.settledMembers().filter(({ id }) => id !== dead?.id);
+    // A witness serves no calls, so it wakes its group only by starting.
+    const left = group.settledMembers().filter(({ id }) =>
+      id !== dead?.id &&
+      (links.isHibernating(id) || !group.oracle.committed.isWitness(id))
+    );
     world.ensureHost(random.pick(left).id).start();
   }
   await serve(world, "after hibernation");
