@@ -29,6 +29,7 @@ import { CRASHES, unpackCrashes } from "../../support/golden/crashes.ts";
 import {
   copyOf,
   forceInto,
+  hasFencingRepair,
   RECOVERIES,
 } from "../../support/golden/recoveries.ts";
 import {
@@ -193,7 +194,10 @@ describe("A recovery", () => {
             host.member(present(groupOf(entry)))
           );
           const { commands } = member as unknown as GroupOf<typeof newTables>;
-          assertEquals(await commands.add(3), 3);
+          assertEquals(
+            await commands.add(3).catch(({ code }) => code),
+            hasFencingRepair(version) ? "groupMoving" : 3,
+          );
         });
       }
       assertEquals([...stages], ["unclaimed", "active"]);

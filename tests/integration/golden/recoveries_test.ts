@@ -11,6 +11,7 @@ import { appendHostRecord } from "../../../src/recovery/groups/copy_group.ts";
 import {
   copyOf,
   forceInto,
+  hasFencingRepair,
   RECOVERIES,
   restoreInto,
   runCatalog,
@@ -22,7 +23,7 @@ import { temporaryDirectory } from "../../support/temporary_directory.ts";
 const SURVIVOR = { deployment: "golden", id: 1 };
 const FORCED = { deployment: "new", id: 3 };
 
-function readState(folder: string): unknown {
+function readState(folder: string): object[] {
   return JSON.parse(readFileSync(join(folder, "expected.json"), "utf8")).state;
 }
 
@@ -57,7 +58,11 @@ for (const { folder, version } of findFrozen(RECOVERIES)) {
       );
       const directory = temporaryDirectory();
       await forceInto(directory, copy("repaired"));
-      assertEquals(await runCatalog(directory, FORCED), readState(folder));
+      const fence = hasFencingRepair(version) && { rows: "fenced" };
+      assertEquals(
+        await runCatalog(directory, FORCED),
+        readState(folder).map((tenant) => ({ ...tenant, ...fence })),
+      );
     });
   });
 }

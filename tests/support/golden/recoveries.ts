@@ -93,6 +93,14 @@ export async function freezeRecoveries(
   writeFileSync(join(folder, "expected.json"), json);
 }
 
+/**
+ * Returns true if the repair of a set has fenced its tenant, because the lost entry
+ * of the catalog may have moved it. Earlier releases did not.
+ */
+export function hasFencingRepair(version: string): boolean {
+  return !["0.1.0-format1", "0.1.0"].includes(version);
+}
+
 /** Writes one host of two, which has no quorum by itself. */
 async function writeSurvivor(directory: string): Promise<void> {
   const network = new MemoryNetwork();
