@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { type Context, measure, requestTable, type Target } from "./servers.ts";
+import { type Context, measure, ratioTable, type Target } from "./servers.ts";
 import type { Table } from "./stats.ts";
 import { type ExampleOptions, startExample } from "./subjects.ts";
 
@@ -30,5 +30,5 @@ export async function measureAdapters(context: Context): Promise<Table[]> {
     // The load before has compiled most of the code.
     "1 write": { work: "write", inFlight: 1, warmupRequests: 2_000 },
   });
-  return [requestTable("Adapters", rows, BASELINE)];
+  return [ratioTable("Adapters", rows, BASELINE)];
 }

@@ -15,7 +15,6 @@ const seconds = z.number().positive();
 const load = z.object({
   work: z.enum(["write", "read", "stale"]),
   ports: z.array(count).min(1),
-  tenants: count.min(1).max(9_000).optional(),
   inFlight: count.min(1).max(9_999),
   valueBytes: count,
   warmupSeconds: z.number().min(0),

@@ -22,11 +22,14 @@ const PACKAGES = {
 /**
  * Builds the program. Returns a sentence with the versions of all peers.
  *
- * @throws {Error} If etcd, Go or a library is missing.
+ * @throws {Error} If etcd, NATS, Go or a library is missing.
  */
 export function preparePeers(): string {
-  const etcd = spawnSync("etcd", ["--version"], { encoding: "utf8" });
-  if (etcd.status !== 0) throw missing("etcd is not installed");
+  const servers = ["etcd", "nats-server"].map((name) => {
+    const printed = spawnSync(name, ["--version"], { encoding: "utf8" });
+    if (printed.status !== 0) throw missing(`${name} is not installed`);
+    return `${name} ${/\d\S+/.exec(printed.stdout)?.[0]}`;
+  });
   const build = spawnSync("go", ["build", "-o", PROGRAM], {
     cwd: SOURCES,
     env: { ...process.env, GO111MODULE: "off", GOPATH: "/usr/share/gocode" },
@@ -38,14 +41,13 @@ export function preparePeers(): string {
     const format = "--showformat=${source:Upstream-Version}";
     return `${name} ${run("dpkg-query", ["--show", format, debian])}`;
   });
-  const [version] = /\d\S+/.exec(etcd.stdout) ?? [];
-  return `Peers: etcd ${version}, ${libraries.join(", ")}.`;
+  return `Peers: ${[...servers, ...libraries].join(", ")}.`;
 }
 
 function missing(problem: string): Error {
   const libraries = Object.values(PACKAGES).join(" ");
   return new Error(
-    `Cannot measure the peers: ${problem}\nOn Debian 12, run: apt install etcd-server golang-go ${libraries}\nThen upgrade hashicorp/raft to 1.5, as bench/RESULTS.md describes`,
+    `Cannot measure the peers: ${problem}\nOn Debian 12, run: apt install etcd-server golang-go ${libraries}\nThen get NATS and hashicorp/raft 1.5, as bench/RESULTS.md describes`,
   );
 }
 

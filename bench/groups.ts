@@ -1,149 +1,129 @@
 /**
- * Compares a Raft group per tenant, in the key-value example, with a key prefix
- * per tenant in one etcd cluster.
+ * Compares writes across many Raft groups with NATS JetStream, which also has a
+ * group per stream. Each round starts new servers, because idle ones would
+ * compete for the cores, and paused ones would hold elections.
  *
  * @module
  */
-import process from "node:process";
-import { watchCpu } from "./load.ts";
-import { CLIENTS, killLeader, memoryOf, newWriter } from "./members.ts";
-import { FIRST_TENANT } from "./requests.ts";
+import { mkdtemp, rm, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import * as z from "zod";
+import { type LoadFigures, watchCpu } from "./load.ts";
+import { IDS } from "./member_cluster.ts";
+import { Child, type Runtime, startBench, withEntry } from "./processes.ts";
 import {
   type Context,
-  measure,
+  loadFigures,
   requestTable,
-  type Target,
-  withServer,
+  type Row,
+  VALUE_BYTES,
 } from "./servers.ts";
-import { type Cell, spread, sum, type Table } from "./stats.ts";
-import { startEtcd, startExample, type Subject } from "./subjects.ts";
-import { sleep, until } from "../tests/support/waiting.ts";
+import { sum, type Table } from "./stats.ts";
+import { freePorts } from "../tests/support/ports.ts";
 
-const ETCD = "etcd";
-/** Outlasts the garbage collections after the last write. */
-const REST_MS = 35_000;
-/** Each host compares the states of at most two written groups per second. */
-const STATE_CHECKS_MS = 180_000;
-
-function tenantCount({ isQuick }: Context): number {
-  return isQuick ? 20 : 1_000;
+/** The processes of a subject. Balsa's servers are also its callers. */
+interface Cluster {
+  readonly servers: readonly Child[];
+  readonly callers: readonly Child[];
 }
 
-/** Measures writes that are spread over one, a tenth and all of the tenants. */
+type Start = (runtime: Runtime, directory: string) => Promise<Cluster>;
+
+const PEER = "NATS";
+const CALLERS_PER_SERVER = 21;
+/** Before the first load. Each further load warms up for a third as long. */
+const WARMUP_SECONDS = 9;
+
+/** Measures writes that are spread over 1, 100 and 1,000 groups. */
 export async function measureGroups(context: Context): Promise<Table[]> {
-  const all = tenantCount(context);
-  const load = { work: "write", inFlight: 64 } as const;
-  const rows = await measure(context, tenantServers(context), {
-    "1 tenant": { ...load, tenants: 1 },
-    [`${all / 10} tenants`]: { ...load, tenants: all / 10 },
-    [`${all} tenants`]: { ...load, tenants: all },
-  });
-  // Every member leads some of the groups, so the table has no leader's column.
-  const totals = rows.map((row) => ({
-    ...row,
-    rounds: row.rounds.map((it) => ({ ...it, cpuUs: [sum(it.cpuUs)] })),
-  }));
-  return [requestTable("Groups", totals, ETCD)];
-}
-
-/**
- * Measures what idle tenants cost, and how long it takes to write to all of them
- * before and after a member is killed. It reads `/proc`, so it needs Linux.
- */
-export async function measureIdleGroups(context: Context): Promise<Table[]> {
-  if (process.platform !== "linux") return [];
-  const tenants = tenantCount(context);
-  const rows: Cell[][] = [];
-  for (const { name, start } of tenantServers(context)) {
-    let idleCosts: Cell[] = [];
-    const healthyMs: number[] = [];
-    const failoverMs: number[] = [];
-    for (let round = 0; round < context.rounds; round++) {
-      await withServer(context, start, async (subject) => {
-        const writeToAll = () =>
-          forEachTenant(tenants, (client) => {
-            const write = newWriter(subject, client);
-            return (tenant) => write("key", tenant);
-          });
-        await writeToAll();
-        healthyMs.push(await writeToAll());
-        // Resting takes too long to repeat in every round.
-        if (round === 0) {
-          const restMs = REST_MS + (name === ETCD ? 0 : STATE_CHECKS_MS);
-          await sleep(context.isQuick ? 0 : restMs);
-          idleCosts = await measureIdle(context, subject);
-        }
-        // A quiesced group is the usual case, and quiescing takes a second.
-        await sleep(2_000);
-        await killLeader(subject);
-        failoverMs.push(await writeToAll());
-      });
-    }
-    rows.push([
-      name,
-      tenants,
-      ...idleCosts,
-      spread(healthyMs),
-      spread(failoverMs),
-    ]);
-  }
-  return [{
-    title: "Idle groups",
-    head: [
-      ...["server", "tenants", "idle: % of a core", "MiB per member"],
-      ...["ms to write to all", "the same after a kill"],
-    ],
-    rows,
-  }];
-}
-
-/** Returns the CPU load of all members together, and the memory of each. */
-async function measureIdle(
-  { seconds }: Context,
-  subject: Subject,
-): Promise<Cell[]> {
-  const usedMs = watchCpu(subject.pids);
-  const ms = 2_000 * seconds;
-  await sleep(ms);
-  return [100 * sum(usedMs()) / ms, memoryOf(subject)];
-}
-
-function tenantServers(context: Context): Target[] {
-  const start = async (directory: string) => {
-    const subject = await startExample(context.runtime, directory);
-    await createGroups(subject, tenantCount(context));
-    return subject;
+  const runtime = withEntry(context.runtime, "bench/streams_entry.ts");
+  const sizes = context.isQuick ? [1, 20] : [1, 100, 1_000];
+  const subjects: Record<string, Start> = {
+    "Balsa, a class": (...place) => startBalsa(...place, true),
+    "Balsa, `defineMachine`": (...place) => startBalsa(...place, false),
+    ...context.withPeers && { [PEER]: startNats },
   };
-  const peers = context.withPeers ? [{ name: ETCD, start: startEtcd }] : [];
-  return [{ name: "Balsa", start }, ...peers];
+  const rows = sizes.flatMap((size) =>
+    Object.keys(subjects).map((name): Row & { size: number } => {
+      const label = size === 1 ? "1 group" : `${size} groups`;
+      return { size, label, name, rounds: [] };
+    })
+  );
+  for (let round = 0; round < context.rounds; round++) {
+    for (const [name, start] of Object.entries(subjects)) {
+      const directory = await mkdtemp(join(context.directory, "groups-"));
+      const cluster = await start(runtime, directory);
+      for (const { rounds, size } of rows.filter((it) => it.name === name)) {
+        await cluster.callers[0]?.ask({ action: "create", input: size });
+        const warmup = size === 1 ? WARMUP_SECONDS : WARMUP_SECONDS / 3;
+        if (!context.isQuick) await write(cluster, size, warmup);
+        rounds.push(await write(cluster, size, context.seconds));
+      }
+      const children = [...cluster.callers, ...cluster.servers];
+      await Promise.all(children.map((child) => child.stop("SIGKILL")));
+      await rm(directory, { recursive: true });
+    }
+  }
+  return [requestTable("Groups", rows, PEER)];
 }
 
-async function createGroups(
-  { ports }: Subject,
-  tenants: number,
-): Promise<void> {
-  await forEachTenant(tenants, (client) => async (clusterId) => {
-    const url = `http://127.0.0.1:${ports[client % ports.length]}/clusters`;
-    const body = JSON.stringify({ clusterId });
-    // A busy catalog refuses some calls, and the route is safe to retry.
-    await until(async () => {
-      const response = await fetch(url, { method: "POST", body });
-      await response.arrayBuffer();
-      return response.ok;
-    }, { what: `create group ${clusterId}`, everyMs: 100 });
+/** The latencies are those of the server whose callers waited longest. */
+async function write(
+  { callers, servers }: Cluster,
+  streams: number,
+  seconds: number,
+): Promise<LoadFigures> {
+  const load = { callers: CALLERS_PER_SERVER, valueBytes: VALUE_BYTES };
+  const request = { action: "load", input: { ...load, streams, seconds } };
+  const usedMs = watchCpu(servers.map((server) => server.pid));
+  const replies = await Promise.all(callers.map((it) => it.ask(request)));
+  const parts = z.array(loadFigures).parse(replies.flat());
+  const perSecond = sum(parts.map((it) => it.perSecond));
+  return {
+    perSecond,
+    failures: 0,
+    p50Ms: Math.max(...parts.map((it) => it.p50Ms)),
+    p99Ms: Math.max(...parts.map((it) => it.p99Ms)),
+    cpuUs: [1_000 * sum(usedMs()) / (perSecond * seconds)],
+  };
+}
+
+async function freeAddresses(): Promise<string[]> {
+  return (await freePorts(IDS.length)).map((port) => `127.0.0.1:${port}`);
+}
+
+async function startBalsa(
+  runtime: Runtime,
+  directory: string,
+  isPlain: boolean,
+): Promise<Cluster> {
+  const members = await freeAddresses();
+  const servers = IDS.map((id) => {
+    const place = { id, members, directory: join(directory, `${id}`) };
+    return startBench(runtime, "streamHost", { place, isPlain });
   });
+  return { servers, callers: servers };
 }
 
-/** Lets concurrent clients share the tenants. Returns the duration in ms. */
-async function forEachTenant(
-  tenants: number,
-  newClient: (client: number) => (tenant: number) => Promise<void>,
-): Promise<number> {
-  const startedAt = performance.now();
-  let next = 0;
-  await Promise.all(Array.from({ length: CLIENTS }, async (_, client) => {
-    const visit = newClient(client);
-    while (next < tenants) await visit(FIRST_TENANT + next++);
+async function startNats(
+  runtime: Runtime,
+  directory: string,
+): Promise<Cluster> {
+  const [clients, peers] = [await freeAddresses(), await freeAddresses()];
+  const routes = peers.map((address) => `nats://${address}`);
+  const servers = await Promise.all(IDS.map(async (id, at) => {
+    const file = join(directory, `${id}.json`);
+    const config = {
+      "server_name": `server-${id}`,
+      "listen": clients[at],
+      "cluster": { name: "bench", listen: peers[at], routes },
+      "jetstream": {
+        "store_dir": join(directory, `${id}`),
+        "sync_interval": "always",
+      },
+    };
+    await writeFile(file, JSON.stringify(config));
+    return new Child(`NATS ${id}`, ["nats-server", "--config", file]);
   }));
-  return performance.now() - startedAt;
+  return { servers, callers: [startBench(runtime, "natsClient", clients)] };
 }

@@ -8,7 +8,7 @@
 import process from "node:process";
 import { sleep } from "../src/util/timers.ts";
 import { processorMs } from "../tests/support/processes.ts";
-import { Connection, FIRST_TENANT, KEY_LENGTH, type Kind } from "./requests.ts";
+import { Connection, KEY_LENGTH, type Kind } from "./requests.ts";
 import { percentile } from "./stats.ts";
 
 /** Options of the load generator. */
@@ -16,8 +16,6 @@ export interface LoadOptions {
   readonly work: Kind;
   /** Ports on this host, over which the connections are spread. */
   readonly ports: readonly number[];
-  /** If set, each write goes to a random one of this many tenants. */
-  readonly tenants?: number | undefined;
   readonly inFlight: number;
   readonly valueBytes: number;
   /** Duration of the load before the measurement, in seconds. */
@@ -115,13 +113,12 @@ class Client {
    */
   readonly #keys: number;
   readonly #kind: Kind;
-  readonly #tenants: number | undefined;
   readonly #run: Run;
 
   constructor(
     connection: Connection,
     client: number,
-    { inFlight, run, tenants, work }: LoadOptions,
+    { inFlight, run, work }: LoadOptions,
     state: Run,
   ) {
     this.#connection = connection;
@@ -129,7 +126,6 @@ class Client {
     this.#prefix = `k${numbers}`;
     this.#keys = work === "write" ? Infinity : Math.ceil(READ_KEYS / inFlight);
     this.#kind = work;
-    this.#tenants = tenants;
     this.#run = state;
   }
 
@@ -154,9 +150,7 @@ class Client {
   #send(kind: Kind, at: number): Promise<boolean> {
     const digits = KEY_LENGTH - this.#prefix.length;
     const key = this.#prefix + `${at}`.padStart(digits, "0");
-    const tenant = this.#tenants &&
-      FIRST_TENANT + Math.floor(Math.random() * this.#tenants);
-    return this.#connection.send(kind, key, tenant);
+    return this.#connection.send(kind, key);
   }
 }
 

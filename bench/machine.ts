@@ -8,11 +8,12 @@ import { open, readFile, rm } from "node:fs/promises";
 import * as os from "node:os";
 import { join } from "node:path";
 import process from "node:process";
+import { run } from "../tools/programs.ts";
 import type { Runtime } from "./processes.ts";
 import { spread } from "./stats.ts";
 
 /**
- * Returns two lines about CPUs, memory, kernel, file system and runtime.
+ * Describes the commit, CPUs, memory, kernel, file system and runtime.
  */
 export async function describeMachine(
   runtime: Runtime,
@@ -22,6 +23,7 @@ export async function describeMachine(
   const model = cpus[0]?.model.trim() ?? "unknown CPU";
   const gib = Math.round(os.totalmem() / 2 ** 30);
   return [
+    `Commit ${run("git", ["rev-parse", "--short=9", "HEAD"]).trim()} on`,
     `${cpus.length} cores (${model}), ${gib} GiB, ${os.type()} ` +
     `${os.release()}, data on ${await describeDisk(directory)} that flushes ` +
     `4 KiB in ${(await measureFlush(directory)).toFixed(2)} ms.`,

@@ -4,22 +4,23 @@
  *
  * @module
  */
-import { execFileSync } from "node:child_process";
-import { readFileSync, rmSync, writeFileSync } from "node:fs";
+import { rmSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { constants, tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
-import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import * as z from "zod";
 import { measureAdapters } from "./adapters.ts";
 import { measureDistant } from "./distant.ts";
 import { preparePeers } from "./go.ts";
-import { measureGroups, measureIdleGroups } from "./groups.ts";
+import { measureGroups } from "./groups.ts";
+import { writeHeadlines } from "./headlines.ts";
+import { measureIdleGroups } from "./idle_groups.ts";
 import { measureLibrary } from "./library.ts";
 import { describeMachine } from "./machine.ts";
 import { measureFailover, measureMemory } from "./members.ts";
+import { RESULTS, writeFigures } from "./page.ts";
 import { measurePostgres } from "./postgres.ts";
 import { killAll, prepareRuntime, RUNTIMES } from "./processes.ts";
 import { measureRows } from "./rows.ts";
@@ -72,20 +73,10 @@ const settings = z.object({
 }).refine(
   (it) => !(it.quick && it.write),
   "Cannot write the results of --quick: they are not reliable",
+).refine(
+  (it) => it.peers || !it.write,
+  "Cannot write the results without --peers: the tables would lose their rows",
 );
-
-const PAGE = fileURLToPath(new URL("RESULTS.md", import.meta.url));
-
-/** Replaces the text after the marker of `title` in `RESULTS.md`. */
-function updatePage(title: string, text: string): void {
-  const place = new RegExp(`(?<=<!-- figures: ${title} -->)[^]*?(?=<!-- end)`);
-  const page = readFileSync(PAGE, "utf8");
-  if (!place.test(page)) {
-    throw new Error(`${PAGE} has no marker for the table "${title}"`);
-  }
-  writeFileSync(PAGE, page.replace(place, () => `\n\n${text}\n\n`));
-  execFileSync(process.execPath, ["fmt", "--quiet", PAGE]);
-}
 
 /** @throws {TypeError} If an option is unknown or has a wrong value. */
 function readSettings(): z.infer<typeof settings> {
@@ -144,14 +135,14 @@ async function main(): Promise<void> {
     };
     const machine = await describeMachine(runtime, directory) + peers;
     console.log(machine);
-    // Without the peers, the description would lose their versions.
-    if (write && withPeers) updatePage("machine", machine);
+    if (write) writeFigures(RESULTS, "machine", machine);
     for (const part of only) {
       for (const table of await MEASURE[part](context)) {
         console.log(`\n${table.title}:\n\n${formatTable(table)}`);
-        if (write) updatePage(table.title, formatTable(table));
+        if (write) writeFigures(RESULTS, table.title, formatTable(table));
       }
     }
+    if (write) writeHeadlines();
   } finally {
     killAll();
     await rm(directory, { recursive: true, force: true });

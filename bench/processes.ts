@@ -68,10 +68,8 @@ export function prepareRuntime(name: RuntimeName, directory: string): Runtime {
 export function withEntry(
   runtime: Runtime,
   source: string,
-  executable?: string,
 ): Runtime {
   const bench = runtime.programs.bench.with(-1, bundleOf(source));
-  if (executable !== undefined) bench[0] = executable;
   return { ...runtime, programs: { ...runtime.programs, bench } };
 }
 

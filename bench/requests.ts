@@ -11,16 +11,12 @@ export type Kind = "write" | "read" | "stale";
 /** Number of characters of each key. */
 export const KEY_LENGTH = 17;
 
-/** Tenants are numbered from here, so that all their ids have four digits. */
-export const FIRST_TENANT = 1_000;
-
-/** A request without its key and tenant. */
+/** A request without its key. */
 interface Template {
   readonly bytes: Uint8Array;
   readonly keyAt: number;
-  readonly tenantAt: number;
 }
-type Templates = Readonly<Record<Kind | "tenantWrite", Template>>;
+type Templates = Readonly<Record<Kind, Template>>;
 
 const encoder = new TextEncoder();
 /** Decodes each byte as one character. */
@@ -42,17 +38,10 @@ export class Connection {
     this.#buffer = new Uint8Array(MAX_HEAD_BYTES + valueBytes);
   }
 
-  /**
-   * Resolves with false if the server refused the request. With `tenant`, it
-   * writes to that tenant's group.
-   */
-  async send(kind: Kind, key: string, tenant?: number): Promise<boolean> {
-    const { bytes, keyAt, tenantAt } =
-      this.#templates[tenant === undefined ? kind : "tenantWrite"];
+  /** Resolves with false if the server refused the request. */
+  async send(kind: Kind, key: string): Promise<boolean> {
+    const { bytes, keyAt } = this.#templates[kind];
     encoder.encodeInto(key, bytes.subarray(keyAt));
-    if (tenant !== undefined) {
-      encoder.encodeInto(`${tenant}`, bytes.subarray(tenantAt));
-    }
     for (let sent = 0; sent < bytes.length;) {
       sent += await this.#socket.write(bytes.subarray(sent));
     }
@@ -87,9 +76,8 @@ function contentLength(head: string): number {
   throw new Error("Cannot read a response: it has no content-length");
 }
 
-/** Placeholders in the templates. */
+/** Placeholder in the templates. */
 const KEY = "K".repeat(KEY_LENGTH);
-const TENANT = "NNNN";
 
 function kvTemplates(value: string): Templates {
   const template = (method: string, query: string, body: string) =>
@@ -98,19 +86,11 @@ function kvTemplates(value: string): Templates {
     write: template("PUT", "", value),
     read: template("GET", "", ""),
     stale: template("GET", "?consistency=stale", ""),
-    tenantWrite: httpTemplate(
-      `PUT /cluster/${TENANT}?key=${KEY}&value=${value}`,
-      "",
-    ),
   };
 }
 
 function httpTemplate(start: string, body: string): Template {
   const length = body === "" ? "" : `content-length: ${body.length}\r\n`;
   const text = `${start} HTTP/1.1\r\nhost: 127.0.0.1\r\n${length}\r\n${body}`;
-  return {
-    bytes: encoder.encode(text),
-    keyAt: text.indexOf(KEY),
-    tenantAt: text.indexOf(TENANT),
-  };
+  return { bytes: encoder.encode(text), keyAt: text.indexOf(KEY) };
 }

@@ -26,7 +26,7 @@ export interface Context {
   readonly runtime: Runtime;
   /** Directory for the data of the servers, on the disk to measure. */
   readonly directory: string;
-  /** True if the results are also compared with etcd and hashicorp/raft. */
+  /** True if the results are also compared with etcd, NATS and hashicorp/raft. */
   readonly withPeers: boolean;
   readonly isQuick: boolean;
   readonly rounds: number;
@@ -40,7 +40,7 @@ export interface Target {
   readonly start: StartSubject;
 }
 
-interface Load extends Pick<LoadOptions, "work" | "inFlight" | "tenants"> {
+interface Load extends Pick<LoadOptions, "work" | "inFlight"> {
   readonly warmupRequests?: number;
 }
 /** A load without the part that depends on the server. */
@@ -158,8 +158,6 @@ export async function measure(
     const subject = running.get(start) ??
       await start(join(data, `${running.size}`));
     running.set(start, subject);
-    // After a pause, the hosts would suspect each other and wake all groups.
-    if (load.tenants !== undefined) return await sendLoad(subject, load);
     return await sendAlone(subject, load);
   };
   let run = 0;
@@ -203,8 +201,7 @@ function signal({ pids }: Subject, name: "SIGCONT" | "SIGSTOP"): void {
 }
 
 /**
- * Sends load to the leader, or with tenants to all members, because each of them
- * leads some groups. The load generator for HTTP always uses Deno, so that all
+ * Sends load to the leader. The load generator for HTTP always uses Deno, so that all
  * runtimes get the same load. The one for gRPC uses etcd's own client.
  */
 export async function sendLoad(
@@ -214,7 +211,7 @@ export async function sendLoad(
   const { position } = await leader();
   const options = {
     ...load,
-    ports: load.tenants === undefined ? [ports[position]] : ports,
+    ports: [ports[position]],
     pids: [pids[position], ...pids.toSpliced(position, 1)],
   };
   const child = api === "grpc"
@@ -257,5 +254,28 @@ export function requestTable(
     title,
     head: Object.keys(columns),
     rows: rows.map((row) => Object.values(columns).map((cell) => cell(row))),
+  };
+}
+
+/**
+ * Like {@linkcode requestTable}, with only the rates relative to `baseline`,
+ * whose own figures stand in another table.
+ */
+export function ratioTable(
+  title: string,
+  rows: readonly Row[],
+  baseline: string | undefined,
+): Table {
+  const ratios = ({ label, rounds }: Row) => {
+    const base = rows.find((it) => it.label === label && it.name === baseline);
+    return rounds.map(({ perSecond }, round) =>
+      perSecond / (base?.rounds[round]?.perSecond ?? NaN)
+    );
+  };
+  return {
+    title,
+    head: ["load", "subject", `rate relative to ${baseline}`],
+    rows: rows.filter(({ name }) => name !== baseline)
+      .map((row) => [row.label, row.name, spread(ratios(row))]),
   };
 }

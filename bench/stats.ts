@@ -77,6 +77,13 @@ export function formatCell(cell: Cell): string {
   return `${format(median)} (${format(min)}–${format(max)})`;
 }
 
+/** Reads a number or a median with its range, as `formatCell` writes them. */
+export function parseSpread(text: string): Spread {
+  const [median = NaN, min = median, max = median] = text.replaceAll(" ", "")
+    .split(/[(–)]/, 3).map(Number);
+  return { median, min, max };
+}
+
 /** Formats a ratio: `0.42 x`. */
 export function formatRatio(figure: number, baseline: number): string {
   return `${format(figure / baseline)} x`;

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"math/rand"
 	"strings"
 	"time"
 
@@ -11,7 +10,6 @@ import (
 )
 
 const (
-	firstTenant    = 1000
 	maxConnections = 16
 	timeout        = 10 * time.Second
 )
@@ -30,9 +28,6 @@ func loadEtcd(o options) figures {
 		defer cancel()
 		client := clients[caller%len(clients)]
 		key := fmt.Sprintf("k%03d%04d%09d", o.Run, caller, at)
-		if o.Tenants > 0 {
-			key = fmt.Sprintf("%d/%s", firstTenant+rand.Intn(o.Tenants), key)
-		}
 		switch work {
 		case "write":
 			_, err = client.Put(ctx, key, value)

@@ -19,11 +19,11 @@ import (
 
 // See LoadOptions in load.ts.
 type options struct {
-	Work, Directory                    string
-	InFlight, ValueBytes, Run, Tenants int
-	WarmupSeconds, Seconds             float64
-	Requests                           int64
-	Ports, Pids                        []int
+	Work, Directory           string
+	InFlight, ValueBytes, Run int
+	WarmupSeconds, Seconds    float64
+	Requests                  int64
+	Ports, Pids               []int
 	// Number of keys that all callers together read.
 	ReadKeys int
 }

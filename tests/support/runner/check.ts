@@ -47,6 +47,7 @@ const CHECKS: Readonly<Record<string, readonly string[]>> = {
   "types:core": [deno, "check", "--config=tools/core.json", "src/core/mod.ts"],
   "docs:reference": denoRun("tools/reference/main.ts", "--check"),
   "docs:etcd": denoRun("contrib/etcd/docs/generate.ts", "--check"),
+  "docs:figures": denoRun("bench/headlines.ts", "--check"),
   "package": denoRun("tools/package_json.ts", "--check"),
   "docs:lint": denoRun("tools/doc_lint.ts"),
   "regexps": [deno, "test", "-A", "--no-check", config, "tools/regexp_lint.ts"],
