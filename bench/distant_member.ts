@@ -39,7 +39,7 @@ const newStore = defineMachine({
 export async function startDistantStore(place: Place): Promise<Served> {
   const member = await startMember({
     ...place,
-    tcp: { insecure: true },
+    tcp: { ...place.tcp, insecure: true },
     machine: newStore(),
     log: false,
   });
