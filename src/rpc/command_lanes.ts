@@ -246,7 +246,8 @@ class Lane {
     }
     if (mayRunLater) {
       if (after === undefined) this.#failureCount++;
-      return this.#abandon(entry);
+      // The session of another identity may have returned some of the calls.
+      return this.#abandon(entry, this.#context.split(returned));
     }
     if (isServed && cancels) this.#abandoned.delete(cancels);
     // If an unchained request ran nothing, the member has refused its first call.
@@ -265,10 +266,10 @@ class Lane {
     this.#replace(entry);
   }
 
-  #abandon(entry: LaneEntry): void {
+  #abandon(entry: LaneEntry, requests?: RemoteCall[][]): void {
     const session = entry.place?.session;
     if (session) this.#abandoned.add({ headersKey: this.#headersKey, session });
-    this.#replace(entry);
+    this.#replace(entry, requests);
   }
 
   #replace(entry: LaneEntry, requests: RemoteCall[][] = []): void {

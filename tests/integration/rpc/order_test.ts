@@ -325,6 +325,32 @@ describe("The commands of a request that has failed", () => {
     assertEquals(await Promise.all([add(0), add(1), add(10)]), [0, 1, 11]);
   }, DEFAULTS);
 
+  test(
+    "all end, even if one identity's session fails for good",
+    async (world) => {
+      const { member } = world;
+      const commandsOnce = member.commandsOnce.bind(member);
+      member.commandsOnce = (calls, options) =>
+        calls.some((call) => call?.caller === "ada")
+          ? Promise.reject(new RaftError("noLeader", "Cannot propose"))
+          : commandsOnce(calls, options);
+      const rpc = rpcApp(member, {
+        ...OPTIONS,
+        authorize({ input }) {
+          if (input === 10) throw new Error("It is down");
+          return input === 1 ? "ada" : "clerk";
+        },
+      });
+      world.apps[0] = new Hono().route("/rpc", rpc);
+      const { add } = world.sharing({}, URLS.slice(0, 1)).commands;
+      await add(0);
+      const ends = Promise.allSettled([add(0), add(1), add(10), add(100)]);
+      const ended = await Promise.race([ends, sleep(30_000)]);
+      assertEquals(ended?.length, 4);
+    },
+    DEFAULTS,
+  );
+
   test("keep their own errors from an earlier attempt", async (world) => {
     world.members.forEach((member, at) => {
       const rpc = rpcApp(member, { ...OPTIONS, expose: ["total"] });
