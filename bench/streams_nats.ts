@@ -13,7 +13,8 @@ const PATIENT = { timeout: 10_000 };
 /** Connects to a server, which may still be starting. */
 export async function connectToNats(address: string): Promise<Streams> {
   const connection = await until(
-    () => connect({ servers: address, reconnect: false }).catch(() => false),
+    () =>
+      connect({ servers: address, reconnect: false }).catch(() => undefined),
     { what: "connect to NATS", everyMs: 100 },
   );
   const client = jetstream(connection, PATIENT);
@@ -27,7 +28,7 @@ export async function connectToNats(address: string): Promise<Streams> {
       until(
         () =>
           streams.add({ name, storage: "file", num_replicas: 3 })
-            .catch(() => false),
+            .catch(() => undefined),
         { what: `create the stream ${name}`, everyMs: 100 },
       ),
     append: (name, message) => client.publish(name, message),
