@@ -1,5 +1,5 @@
 /**
- * A JetStream stream per stream. `streams_balsa.ts` is the counterpart.
+ * Stores the streams in NATS JetStream. `streams_balsa.ts` is the counterpart.
  *
  * @module
  */
