@@ -5,7 +5,6 @@
  */
 import { type Admit, BodyReader, parseJson } from "../../http/body_reader.ts";
 import { accessOf } from "../../host/access.ts";
-import { joinBytes } from "../../util/bytes.ts";
 import { systemClock } from "../../util/clock.ts";
 
 /** The result of {@linkcode limitBodies}. */
@@ -47,13 +46,7 @@ export function limitBodies(member: object, maxBytes: number): LimitedBodies {
   const admit = admitBy(() => member);
   const reader = new BodyReader(systemClock(), admit, 32 * maxBytes);
   return {
-    async bytes(request) {
-      const chunks: Uint8Array[] = [];
-      await reader.read(request, maxBytes, (chunk) => chunks.push(chunk));
-      // A small body is a single chunk, with a buffer of its own.
-      const [first] = chunks;
-      return first && chunks.length === 1 ? first : joinBytes(chunks);
-    },
+    bytes: (request) => reader.bytes(request, maxBytes),
     async json(request, parse) {
       const text = await reader.text(request, maxBytes);
       return await admit(() => parseJson(text, parse));
