@@ -7,6 +7,7 @@
 import { globSync, readFileSync } from "node:fs";
 import process from "node:process";
 import { chooseConfig } from "../../../tools/choose_config.ts";
+import { temporaryDirectory } from "../temporary_directory.ts";
 import { writeCodeBlocks } from "./code_blocks.ts";
 import { CORES, denoRun, finish, refuse, runJobs } from "./jobs.ts";
 
@@ -40,6 +41,19 @@ const CHECKS: Readonly<Record<string, readonly string[]>> = {
   ],
   "docs:examples": [deno, "test", "-A", "--no-check", config, codeBlocks],
   "lint": [deno, "lint"],
+  // CI never loads these files. Bundling finds the imports that have gone stale.
+  "imports": [
+    ...[
+      deno,
+      "bundle",
+      "-q",
+      config,
+      "--packages=external",
+      "--code-splitting",
+    ],
+    `--outdir=${temporaryDirectory()}`,
+    ...findFiles("{tests,contrib/*/tests}/verify/**/*.ts"),
+  ],
   // `types` has checked the same files.
   "publish": [deno, "publish", "--dry-run", "--allow-dirty", "--no-check"],
   "types:pages": [deno, "check", ...PAGES],

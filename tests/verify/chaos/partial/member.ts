@@ -7,17 +7,14 @@
  */
 import { createServer } from "node:http";
 import process from "node:process";
-import { RaftHost } from "@balsa/raft";
+import { parseListenAddress, RaftHost } from "@balsa/raft";
 import { startCatalog } from "@balsa/raft/catalog";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import { TcpTransport } from "@balsa/raft/transports/tcp";
 import { getRequestListener } from "@hono/node-server";
 import { createStorage } from "../../../../examples/kv/adapters.ts";
 import { createApp } from "../../../../examples/kv/app.ts";
-import {
-  parseAddress,
-  readCommandLine,
-} from "../../../../examples/kv/settings.ts";
+import { readCommandLine } from "../../../../examples/kv/settings.ts";
 import { withIds } from "../../../../src/host/initial_members.ts";
 
 export interface Extras {
@@ -50,7 +47,9 @@ await catalog.member.ready;
 
 const closing = new AbortController().signal;
 const app = createApp({ catalog, machine, settings, closing });
+const { hostname, port } = parseListenAddress(settings.http);
 createServer(getRequestListener(app.fetch)).listen(
-  parseAddress(settings.http),
+  port,
+  hostname,
   () => console.log(`ready id=${settings.id} http=${settings.http}`),
 );
