@@ -72,6 +72,9 @@ const BUGS: readonly Bug[] = [
       // The term covers the lost skip too, unless the repair has also lost that.
       find: `countSkipped(forced.lastTerm, term)`,
       replace: `countSkipped(end().term, term)`,
+    }, {
+      find: `countSkipped(lastTerm, firstTerm)`,
+      replace: `countSkipped(term, firstTerm)`,
     }],
   },
   {
@@ -143,6 +146,7 @@ const BUGS: readonly Bug[] = [
   {
     id: "creation-ignores-unclaimed-data",
     what: "a name with unclaimed data can be created empty",
+    tests: ["tests/integration/cli/named_groups_test.ts"],
     patches: [{
       find: `unclaimed ? [unclaimed.name] : []`,
       replace: `[]`,
