@@ -282,6 +282,41 @@ describe("the groups of a catalog", () => {
       assertEquals(await has(await catalog.open("a"), "kept"), true);
     }));
 
+  it("migrate off a removed host that has not replayed the members of the catalog", () =>
+    withHosts(1, async (hosts) => {
+      const old = await hosts.start(1);
+      const group = await old.catalog.create("a");
+      await put(group, "kept");
+      await group.stop();
+      const transport = hosts.network.transport();
+      const send = transport.send.bind(transport);
+      let repeatNotice: (() => void) | undefined;
+      transport.send = (address, envelopes) => {
+        const notices = envelopes.filter((it) => it.message.type === "removed");
+        if (notices.length > 0) repeatNotice = () => send(address, notices);
+        return send(address, envelopes);
+      };
+      const { catalog } = await hosts.start(4, { host: { transport } });
+      await old.catalog.member.changeMembership({ add: [FOURTH] });
+      await catalog.member.changeMembership({ remove: [1] });
+      await until(() => repeatNotice !== undefined);
+      await old.host.stop();
+      // The replay stalls while the member's configuration lists only itself.
+      const machine = new KvMachine();
+      const applyNow = machine.apply.bind(machine);
+      const apply = (...args: Parameters<typeof applyNow>) =>
+        sleep(1_000).then(() => applyNow(...args));
+      const removed = await hosts.start(1, {
+        machine: Object.assign(machine, { apply }),
+      });
+      repeatNotice?.();
+      await removed.catalog.member.closed;
+      assertEquals(removed.catalog.member.status().conf.voters, [1]);
+      await removed.catalog.untilRemoved();
+      await removed.host.stop();
+      assertEquals(await has(await catalog.open("a"), "kept"), true);
+    }));
+
   it("no longer delay a host's removal once deleted", () =>
     withHosts(1, async (hosts) => {
       const { catalog } = await hosts.start(1);
