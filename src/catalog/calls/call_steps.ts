@@ -44,6 +44,7 @@ import {
   type KeyedCall,
 } from "../list/entries.ts";
 import type { LocalGroups } from "../reconcile/local_groups.ts";
+import { pollDelayMs } from "../reconcile/pacing.ts";
 import type { CatalogChangeOptions } from "../types.ts";
 import { ChangeQueue, type QueuedCall } from "./change_queue.ts";
 
@@ -51,7 +52,7 @@ import { ChangeQueue, type QueuedCall } from "./change_queue.ts";
 export const FOLLOWED = "balsa.catalog.followed";
 /** How long a host may take to respond before it counts as down. */
 const RESPONSE_MS = 1_000;
-const POLL_MS = 25;
+const MAX_POLL_MS = 25;
 
 const NAMED = z.object({ name: NAME });
 export const CHANGE_OPTIONS = {
@@ -121,6 +122,7 @@ export class CallSteps {
     const { ended, list } = this.groups;
     let committed: Commit | undefined;
     let confirmed: number | undefined;
+    const begunAt = clock.now();
     for (;;) {
       wait.signal?.throwIfAborted();
       const isLate = clock.now() >= wait.deadline;
@@ -142,7 +144,7 @@ export class CallSteps {
         case "wait":
           if (ended.aborted) throw stopped(wait);
           if (isLate) throw timedOut(wait, step.reason);
-          await sleep(POLL_MS, { clock, signal: wait.signal });
+          await this.#pause(begunAt, wait.signal);
       }
     }
   }
@@ -233,7 +235,7 @@ export class CallSteps {
     wait: CatalogWait,
     { needsAll = false } = {},
   ): Promise<void> {
-    const { clock } = this.#host;
+    const begunAt = this.#host.clock.now();
     const hosts = this.groups.options.catalog.status().members
       .filter(({ role }) => role !== "witness");
     const states = new Map<MemberStatus, "behind" | "done" | "silent">();
@@ -250,7 +252,7 @@ export class CallSteps {
           return;
         }
         states.set(host, followed === undefined ? "silent" : "behind");
-        await sleep(POLL_MS, { clock, signal });
+        await this.#pause(begunAt, signal);
       }
     };
     for (const host of hosts) void poll(host);
@@ -264,6 +266,13 @@ export class CallSteps {
       );
       return isBehind && !isLate ? "a host is behind" : null;
     }).finally(() => end.abort());
+  }
+
+  /** Sleeps until the next check of a wait that has begun at `begunAt`. */
+  #pause(begunAt: number, signal: AbortSignal | undefined): Promise<void> {
+    const { clock } = this.#host;
+    const delayMs = pollDelayMs(clock.now() - begunAt, MAX_POLL_MS);
+    return sleep(delayMs, { clock, signal });
   }
 }
 

@@ -41,6 +41,7 @@ import { isRemoved } from "./group_members.ts";
 import { type GroupStep, GroupSteps } from "./group_steps.ts";
 import { CHECK_MS, MemberSync } from "./member_sync.ts";
 import { type LocalState, nextAction } from "./next_action.ts";
+import { batchPauseMs, pollDelayMs } from "./pacing.ts";
 import {
   askForOverview,
   needsRemovedHost,
@@ -63,10 +64,8 @@ const EMPTY_START_MS = 2_000;
  */
 const MAX_PEERS = 256;
 const RETRY_MS = 1_000;
-/** Polling interval while a group is being created or deleted. */
-const POLL_MS = 50;
-/** Minimum pause between reconciliations, which batches changes. */
-const PAUSE_MS = 20;
+/** Longest polling interval while a group is being created or deleted. */
+const MAX_POLL_MS = 50;
 
 export interface LocalGroupsOptions extends
   Pick<
@@ -296,6 +295,7 @@ export class LocalGroups {
     void this.#watchMembers();
     void this.#untilCurrent();
     let checked: number | undefined;
+    let changedAt = 0;
     let nextAt = 0;
     while (!ended.aborted) {
       const isDue = this.#waking.signal.aborted || clock.now() >= nextAt;
@@ -304,8 +304,10 @@ export class LocalGroups {
       if (ended.aborted) break;
       const isCurrent = this.#isCurrent;
       if (isDue || version !== checked) {
+        if (version !== checked) changedAt = clock.now();
         checked = version;
-        const waitMs = this.#reconcile();
+        const pollMs = pollDelayMs(clock.now() - changedAt, MAX_POLL_MS);
+        const waitMs = this.#reconcile(pollMs);
         nextAt = clock.now() + waitMs;
       }
       if (isCurrent && !ended.aborted) this.#followed = { revision, version };
@@ -324,7 +326,9 @@ export class LocalGroups {
         ]);
         limit.abort();
       }
-      await sleep(PAUSE_MS, { clock, signal: ended });
+      const { entries, unlisted } = this.#backlog;
+      const pauseMs = batchPauseMs(entries.size + unlisted.size);
+      await sleep(pauseMs, { clock, signal: ended });
     }
     for (const { member } of this.#running.values()) {
       this.#stopWithCatalog(member);
@@ -435,8 +439,11 @@ export class LocalGroups {
     }
   }
 
-  /** Works on the backlog. Returns the delay until the next pass. */
-  #reconcile(): number {
+  /**
+   * Works on the backlog. Returns the delay until the next pass, which is
+   * `pollMs` while a change is unfinished.
+   */
+  #reconcile(pollMs: number): number {
     const { catalog, host } = this.options;
     const { entries: backlog, unlisted } = this.#backlog;
     this.#steps.dropFinished();
@@ -482,9 +489,9 @@ export class LocalGroups {
       }
       this.#nextPending.resolve(pending);
       this.#nextPending = Promise.withResolvers();
-      if (pending.some(({ stage }) => stage !== "unclaimed")) return POLL_MS;
+      if (pending.some(({ stage }) => stage !== "unclaimed")) return pollMs;
     }
-    if (entries.some((entry) => this.#isLoading(entry))) return POLL_MS;
+    if (entries.some((entry) => this.#isLoading(entry))) return pollMs;
     return Math.min(untilMembers, untilNext);
   }
 
