@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
-import { assert, assertEquals } from "@std/assert";
-import { isRaftError } from "../../../src/contracts/errors.ts";
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import { isRaftError, RaftError } from "../../../src/contracts/errors.ts";
 import type { Message } from "../../../src/core/message.ts";
 import { isHealthy } from "../../../src/host/access.ts";
 import { LAST_TICK_MS } from "../../../src/host/engine/last_ticks.ts";
@@ -137,6 +137,27 @@ describe("a group on a crowded host", () => {
       reportLate(world, leader.id);
       await world.advance(3_000);
       assertEquals(leader.status().ready, false);
+    }));
+
+  it("ends the lease of a write before a successor is elected (H95)", () =>
+    withCrowd(1, async (world, [members = []]) => {
+      const leader = await world.leader(members);
+      const others = members.filter((it) => it !== leader);
+      await world.value(leader.propose("a"));
+      // The leader learns of nothing, and so stays quiesced.
+      world.network.isolate(addressOf(leader.id));
+      for (const { id } of others) {
+        world.network.peerState(addressOf(id), addressOf(leader.id), LATE);
+      }
+      await world.value((await world.leader(others)).propose("b"));
+      assertEquals(leader.status().role, "leader");
+      await assertRejects(
+        () =>
+          world.value(
+            leader.read(null, { consistency: "lease", timeoutMs: 500 }),
+          ),
+        RaftError,
+      );
     }));
 
   it("finds a successor and no silent member just after it has woken", () =>

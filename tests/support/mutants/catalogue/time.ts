@@ -330,6 +330,7 @@ const QUIESCING: readonly Mutant[] = [
     id: "quiet-time-ahead",
     hazard: "H95",
     what: "a quiet append carries a later time than the leader's clock shows",
+    tests: ["tests/integration/host/crowded_host_test.ts"],
     patches: [{
       find: `Math.floor(raft.host.now()));`,
       replace: `Math.floor(raft.host.now()) + 5_000);`,
