@@ -10,13 +10,12 @@ import type { GroupId } from "../../core/types.ts";
 import type { GroupBackup } from "../../host/snapshots/backup.ts";
 import { paced, SLICE_BYTES } from "../../host/snapshots/chunk_streams.ts";
 import { KvMachine } from "../../machines/kv/machine.ts";
-import { narrowSnapshot } from "../../machines/kv/snapshot.ts";
 import { readSessions } from "../../rsm/session_snapshot.ts";
 import type { Clock } from "../../util/clock.ts";
 import { isObject } from "../../util/is_object.ts";
 import { noop } from "../../util/tasks.ts";
 import { checkNewName } from "../calls/creation.ts";
-import { CATALOG_GROUP, CATALOG_PREFIX, isPermanent } from "../list/entries.ts";
+import { CATALOG_GROUP, isPermanent } from "../list/entries.ts";
 import { Entries } from "../list/view.ts";
 import type { CreateGroupOptions } from "../types.ts";
 
@@ -80,26 +79,15 @@ export class BackupStream {
   }
 }
 
-/**
- * Loads the list from the backup of a catalog's own group. It leaves out the
- * application's keys in that group, which may take far more time and memory.
- */
-export async function loadCatalog(
-  reader: Pick<BackupReader, "chunks">,
-): Promise<KvMachine> {
-  const frames = new SnapshotFrameReader(reader.chunks());
-  await readSessions(frames);
-  const list = await narrowSnapshot(frames.rest(), CATALOG_PREFIX);
-  const machine = new KvMachine();
-  await machine.restore(list.chunks());
-  return machine;
-}
-
 /** Reads the groups with data, by name, from the backup of a catalog's own group. */
 export async function readGroupNumbers(
   reader: Pick<BackupReader, "chunks" | "manifest">,
 ): Promise<Map<string, GroupId>> {
-  const { all } = new Entries(await loadCatalog(reader));
+  const frames = new SnapshotFrameReader(reader.chunks());
+  await readSessions(frames);
+  const machine = new KvMachine();
+  await machine.restore(frames.rest());
+  const { all } = new Entries(machine);
   const listed = [...all.values()].filter(isPermanent);
   return new Map(listed.map(({ group, name }) => [name, group]));
 }

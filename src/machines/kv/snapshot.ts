@@ -30,7 +30,7 @@ import {
   SnapshotFrameWriter,
 } from "../../codec/snapshot_frames.ts";
 import { Content } from "./content.ts";
-import { isSortKey, toSortKey } from "./key_order.ts";
+import { isSortKey } from "./key_order.ts";
 import { Leases } from "./leases.ts";
 import type { KeyEntry } from "../tree/record_tree.ts";
 import { type Change, RevisionStore } from "./store.ts";
@@ -127,8 +127,6 @@ interface RowFormat<Row> {
   readonly kind: number;
   /** Number of fields in a row. */
   readonly width: number;
-  /** Position of the sort key in a row, if it is not the first field. */
-  readonly keyAt?: number;
   /**
    * Writes the fields of a row. Returns the total length of the key and the
    * value.
@@ -153,7 +151,6 @@ const ITEM_ROWS: RowFormat<KeyEntry> = {
 const CHANGE_ROWS: RowFormat<Change> = {
   kind: KIND.changes,
   width: 4,
-  keyAt: 1,
   write(cbor, { after, revision, sortKey }) {
     cbor.uint(revision);
     cbor.value(sortKey);
@@ -247,67 +244,6 @@ export async function readSnapshot(
   } finally {
     await reader.close();
   }
-}
-
-/**
- * Reduces a snapshot to its revision and its current keys with one prefix, which
- * must have no leases. The other rows are neither stored nor checked, so memory
- * use does not depend on them.
- *
- * @throws The errors of {@linkcode readSnapshot}.
- */
-export async function narrowSnapshot(
-  chunks: AsyncIterable<Uint8Array>,
-  prefix: string,
-): Promise<SnapshotSource> {
-  const start = toSortKey(prefix);
-  const reader = new SnapshotFrameReader(chunks);
-  try {
-    const [, , oldest] = parseHeader(await reader.next());
-    const store = new RevisionStore(oldest);
-    let last = "";
-    for (;;) {
-      const frame = parseBody(await reader.next());
-      if (frame[0] === KIND.items) {
-        const rows = selectRows(ITEM_ROWS, frame[1], start);
-        last = restoreItems(store, rows.flat(), last);
-      } else if (frame[0] === KIND.changes) {
-        for (const row of selectRows(CHANGE_ROWS, frame[1], start)) {
-          const [revision] = parse(change, row);
-          advanceTo(store, revision - 1);
-          restoreChanges(store, row);
-        }
-      } else if (frame[0] === KIND.end) {
-        await reader.end();
-        advanceTo(store, frame[1]);
-        return captureSnapshot(new Content(store));
-      }
-    }
-  } finally {
-    await reader.close();
-  }
-}
-
-/** Returns the rows of a frame whose sort keys begin with `start`. */
-function selectRows(
-  { keyAt = 0, width }: RowFormat<never>,
-  content: readonly unknown[],
-  start: string,
-): unknown[][] {
-  const selected: unknown[][] = [];
-  for (let at = 0; at < content.length; at += width) {
-    const sortKey = content[at + keyAt];
-    if (typeof sortKey === "string" && !sortKey.startsWith(start)) continue;
-    selected.push(content.slice(at, at + width));
-  }
-  return selected;
-}
-
-/** Ends the current revision, and skips those that changed only other keys. */
-function advanceTo(store: RevisionStore, revision: number): void {
-  if (revision <= store.revision) return;
-  store.commit();
-  store.skip(revision - store.revision);
 }
 
 /**

@@ -16,7 +16,6 @@ import {
   ownerOf,
 } from "../../catalog/list/entries.ts";
 import { Entries } from "../../catalog/list/view.ts";
-import { loadCatalog } from "../../catalog/restore/group_backup.ts";
 import { readFirstGroup } from "../../codec/backup_set.ts";
 import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
 import { SnapshotFrameReader } from "../../codec/snapshot_frames.ts";
@@ -37,11 +36,12 @@ import type { GroupSource } from "./copy_group.ts";
 import {
   type CheckedBackup,
   readFile,
+  readMachineBytes,
   verifyBackup,
 } from "../restore/restore.ts";
 import { type Source, streamEntries } from "./source.ts";
 
-/** The largest backup that is read again only to find out whether it has a catalog. */
+/** The largest backup that is loaded only to find out whether it has a catalog. */
 const MAX_PROBED_BYTES = 16 * 1024 * 1024;
 
 /** Returns true if a group number is in the range that a catalog issues. */
@@ -140,19 +140,21 @@ export class GroupNames {
   }
 
   static async ofBackup(backup: CheckedBackup): Promise<GroupNames> {
+    const catalog = new KvMachine();
     const groups = backup.groups.map(({ group }) => group);
     // A partial backup may have no named groups, so also look for a catalog
     // in small backups that have none.
     const mayRead = groups.some(isIssued) || backup.bytes <= MAX_PROBED_BYTES;
-    const catalog = groups[0] === CATALOG_GROUP && mayRead
-      ? await readFirstGroup(readFile(backup.file), loadCatalog).catch(
-        (error) => {
-          const isUnknown = isRaftError(error, "unsupportedFormat");
-          if (isUnknown && backup.groups.some(({ name }) => name)) throw error;
-        },
-      )
-      : undefined;
-    return new GroupNames(groups, catalog ?? new KvMachine());
+    if (groups[0] === CATALOG_GROUP && mayRead) {
+      await readFirstGroup(
+        readFile(backup.file),
+        async (reader) => catalog.restore(await readMachineBytes(reader)),
+      ).catch((error) => {
+        const isUnknown = isRaftError(error, "unsupportedFormat");
+        if (isUnknown && backup.groups.some(({ name }) => name)) throw error;
+      });
+    }
+    return new GroupNames(groups, catalog);
   }
 
   /** False if group 1 is not a catalog, is unreadable, or has never changed. */

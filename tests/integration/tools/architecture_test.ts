@@ -236,7 +236,6 @@ const upwardImports: readonly string[] = [
   "src/recovery/groups/group_names.ts -> src/catalog/list/changes.ts",
   "src/recovery/groups/group_names.ts -> src/catalog/list/entries.ts",
   "src/recovery/groups/group_names.ts -> src/catalog/list/view.ts",
-  "src/recovery/groups/group_names.ts -> src/catalog/restore/group_backup.ts",
   "src/recovery/groups/group_names.ts -> src/machines/kv/machine.ts",
   // A dump would otherwise show the effects of a defined machine as bytes.
   "src/recovery/inspect/dump.ts -> src/machines/define/describe_effect.ts",

@@ -12,11 +12,7 @@ import {
   type KvCommand,
   KvMachine,
 } from "../../../../src/machines/kv/mod.ts";
-import {
-  narrowSnapshot,
-  readSnapshot,
-} from "../../../../src/machines/kv/snapshot.ts";
-import { reservedKey } from "../../../../src/machines/kv/key_order.ts";
+import { readSnapshot } from "../../../../src/machines/kv/snapshot.ts";
 import { Leases } from "../../../../src/machines/kv/leases.ts";
 import { RevisionStore } from "../../../../src/machines/kv/store.ts";
 import { SnapshotFrameWriter } from "../../../../src/codec/snapshot_frames.ts";
@@ -333,53 +329,5 @@ describe("KvMachine.checksum()", () => {
       return machine.checksum();
     });
     assertEquals(new Set(checksums).size, histories.length);
-  });
-});
-
-describe("a narrowed snapshot", () => {
-  const prefix = reservedKey("app/");
-  const range = { key: prefix, end: reservedKey("app0") };
-  const [one, two, gone] = [`${prefix}1`, `${prefix}2`, `${prefix}é`];
-  const commands: KvCommand[] = [
-    put(one, utf8("first")),
-    { type: "grant", ttlMs: 10_000 },
-    { type: "put", key: "leased", value: utf8("x"), lease: 1 },
-    put(gone, utf8("x")),
-    { type: "lock", name: "job", owner: "a", ttlMs: 10_000 },
-    {
-      type: "txn",
-      then: [one, "other", two].map((key) => ({
-        type: "put",
-        key,
-        value: utf8("second"),
-      })),
-    },
-    { type: "delete", key: gone },
-    { type: "delete", key: "other" },
-    put(two, utf8("third")),
-    put("other", utf8("x")),
-  ];
-
-  it("has the revision and the keys of the prefix, and no other keys", async () => {
-    for (let count = 0; count <= commands.length; count++) {
-      const whole = new KvMachine();
-      run(whole, ...commands.slice(0, count));
-      for (let revision = 0; revision <= whole.revision; revision++) {
-        if (revision > 0) run(whole, { type: "compact", revision });
-        const source = await narrowSnapshot(whole.snapshot().chunks(), prefix);
-        const narrow = await restored(await readAll(source));
-        const expected = [...whole.entries(range)];
-        assertEquals([...narrow.entries(range)], expected);
-        assertEquals(narrow.revision, whole.revision);
-        const { store } = await readSnapshot(source.chunks());
-        assertEquals(store.size, expected.length);
-      }
-    }
-  });
-
-  it("is refused if the snapshot is incomplete", async () => {
-    const bytes = await readAll(filled().snapshot());
-    const read = () => narrowSnapshot(inChunks(bytes.subarray(0, -1)), prefix);
-    assertEquals((await assertRejects(read, RaftError)).code, "corrupt");
   });
 });
