@@ -24,6 +24,9 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     patches: [{
       find: `Math.min(askedMs, this.timeoutMs)`,
       replace: `askedMs`,
+    }, {
+      find: `patience.ms(now), this.timeoutMs);`,
+      replace: `patience.ms(now));`,
     }],
   },
   {

@@ -13,6 +13,7 @@ import {
 import type { WalStorageOptions } from "../../../../storage/wal/mod.ts";
 import { DEPLOYMENT, walOn } from "../../../support/storage/wal/fixtures.ts";
 import { FakeFileSystem } from "../../../support/storage/wal/fake_file_system.ts";
+import { present } from "../../../support/present.ts";
 import { until } from "../../../support/waiting.ts";
 
 function entry(index: number, text: string) {
@@ -144,6 +145,41 @@ describe("A purge of the write-ahead log", () => {
       }),
       { seed: 1, numRuns: 20 },
     ));
+
+  /** Starts a second purge after a removal of the first, which resumes at a flush. */
+  async function overlapPurges(atRemoval: number, atFlush: number) {
+    const { disk, storage } = await openUsed({ tuning: { retainSegments: 9 } });
+    for (const group of [2, 3]) {
+      const entries = [entry(1, "x".repeat(3_000))];
+      await storage.write([createGroup(group), append(group, entries)]);
+    }
+    for (const group of [1, 2, 3]) await storage.destroyGroup(group);
+    const reached = Promise.withResolvers<void>();
+    let second: Promise<void> | undefined;
+    disk.onOperation = ({ path, type }) => {
+      if (type === "unlink" && path.endsWith(".wal")) atRemoval--;
+      if (!type.startsWith("sync") || atRemoval > 0) return;
+      if (second === undefined) {
+        second = storage.purge(2);
+        return reached.promise;
+      }
+      if (--atFlush !== 0) return;
+      reached.resolve();
+      return setImmediate();
+    };
+    await storage.purge(1);
+    await present(second);
+    assertEquals(filesWith(disk, "secret"), []);
+    await storage.close();
+  }
+
+  it("continues at any point of a later purge's rotation", async () => {
+    for (const atRemoval of [1, 2, 3]) {
+      for (const atFlush of [1, 2, 3, 4]) {
+        await overlapPurges(atRemoval, atFlush);
+      }
+    }
+  });
 
   for (const ending of [".wal", ".snap"]) {
     it(`fails while a ${ending} file cannot be deleted`, async () => {
