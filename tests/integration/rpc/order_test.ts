@@ -372,6 +372,40 @@ describe("The commands of a request that has failed", () => {
   }, DEFAULTS);
 });
 
+describe("The first commands of a client", () => {
+  test(
+    "run once and in order, however slowly each is admitted or refused at first",
+    async (world) => {
+      let total = 0;
+      for (let seed = 1; seed <= 40; seed++) {
+        const random = seededRandom(seed);
+        const readyAt = performance.now() + 1_000 * random();
+        world.members.forEach((member, at) => {
+          const rpc = rpcApp(member, {
+            ...OPTIONS,
+            async authorize() {
+              const isDown = performance.now() < readyAt && random() < 0.7;
+              await sleep(300 * random());
+              if (isDown) throw new RaftError("noLeader", "It is starting");
+              return "clerk";
+            },
+          });
+          world.apps[at] = new Hono().route("/rpc", rpc)
+            .onError((_, c) => c.text("", 503));
+        });
+        const count = 2 + seed % 5;
+        assertEquals(
+          await addInTurn(world.sharing(), count, () => 0),
+          range(count).map(() => ++total),
+          `seed ${seed}`,
+        );
+      }
+      assertEquals(await world.member.queries.total(), total);
+    },
+    DEFAULTS,
+  );
+});
+
 describe("An order in a request without a session", () => {
   test("lets no reader write to the log", async ({ post }) => {
     const query = { type: "query", calls: [{ name: "total" }] };

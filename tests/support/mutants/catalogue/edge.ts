@@ -312,8 +312,18 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a failed call waits for the undecided ones before its retry",
     tests: ["tests/integration/rpc/slow_authorize_test.ts"],
     patches: [{
-      find: `this.#branch((at) => failures.has(at));`,
-      replace: ``,
+      find: `if (this.#once !== "prepare") this.#branch(`,
+      replace: `if (this.#once === null) this.#branch(`,
+    }],
+  },
+  {
+    id: "rpc-splits-a-prepare",
+    hazard: "–",
+    what: "the commands of one request race for its session",
+    tests: ["tests/integration/rpc/order_test.ts"],
+    patches: [{
+      find: `if (this.#once !== "prepare") this.#branch(`,
+      replace: `this.#branch(`,
     }],
   },
   {
