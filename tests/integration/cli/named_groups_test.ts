@@ -13,6 +13,7 @@ import {
   type KvGroup,
   put,
   type TestHost,
+  untilMembers,
   withHosts,
 } from "../../support/catalog/hosts.ts";
 import { operate } from "../../support/cli/operator.ts";
@@ -208,6 +209,23 @@ describe("the offline commands with a catalog", () => {
       await catalog.ready;
       const add = () => catalog.member.changeMembership(change);
       assertEquals((await assertRejects(add, RaftError)).code, "removedMember");
+    });
+  });
+
+  it("force-new-cluster removes a member whose removal a repair has lost", async () => {
+    await withHosts(4, async (hosts) => {
+      const [{ catalog }] = await hosts.startAll((id) => ({
+        host: id === 1 ? { storage: onDisk("removal") } : {},
+      }));
+      await put(catalog.member, "before the removal");
+      await catalog.member.changeMembership({ remove: [4] });
+      await put(catalog.member, "after the removal");
+    }, REAL_IO);
+    damage(path("removal"), "before the removal");
+    await balsa("repair", path("removal"), "--yes");
+    await forceNewCluster("removal", "--id=9", "--deployment=new");
+    await withRecovered("removal", async ({ catalog }) => {
+      await untilMembers(catalog.member, [9]);
     });
   });
 

@@ -4,8 +4,10 @@ import { join } from "node:path";
 import { it } from "node:test";
 import { isRaftError } from "@balsa/raft";
 import { scheduleBackups } from "@balsa/raft/admin";
+import { KvMachine } from "@balsa/raft/machines/kv";
 import { WalStorage } from "@balsa/raft/storage/wal";
 import { restore } from "@balsa/raft/recovery";
+import { MemoryStorage } from "@balsa/raft/testing";
 import {
   addressOf,
   has,
@@ -17,7 +19,7 @@ import {
 } from "../../support/catalog/hosts.ts";
 import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
-import { until } from "../../support/waiting.ts";
+import { sleep, until } from "../../support/waiting.ts";
 
 function nextEvent(group: KvGroup, after?: string) {
   return group.watch({ after })[Symbol.asyncIterator]().next();
@@ -68,3 +70,24 @@ it("a restored catalog's groups have new histories, and regain their witness", (
     await second.host.stop();
     assertEquals(await has(group, "kept"), true);
   }, { realIo: true }));
+
+it("a group that a newer release restores keeps the version of the older hosts", () =>
+  withHosts(3, async (hosts) => {
+    // On a slow disk, the copy leads for several ticks before it adds the others.
+    const storage = new MemoryStorage();
+    const write = storage.write.bind(storage);
+    storage.write = (...args) => sleep(30).then(() => write(...args));
+    const [{ catalog }] = await hosts.startAll((id) => ({
+      host: id === 1 ? { storage } : {},
+      newMachine: () =>
+        Object.assign(new KvMachine(), { commandVersion: id === 1 ? 2 : 1 }),
+    }));
+    const original = await catalog.create("a");
+    await put(original, "kept");
+    const copy = await catalog.create("b", { backup: await original.backup() });
+    await untilMembers(copy, [1, 2, 3]);
+    assertEquals(
+      copy.status().versions?.stored,
+      original.status().versions?.stored,
+    );
+  }));

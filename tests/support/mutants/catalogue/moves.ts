@@ -101,6 +101,7 @@ const BUGS: readonly Bug[] = [
     id: "client-trusts-a-late-refusal",
     hazard: "H104",
     what: "a command that a proxy has repeated is reported as notAppended",
+    tests: ["tests/integration/rpc/moved_test.ts"],
     patches: [{
       find: `tookMs < MIN_FENCE_MS`,
       replace: `tookMs >= 0`,

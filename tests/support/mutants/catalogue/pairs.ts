@@ -80,6 +80,7 @@ const BUGS: readonly Bug[] = [
   {
     id: "force-trusts-a-lost-removal",
     what: "a forced cluster keeps a member whose removal a repair has lost",
+    tests: ["tests/integration/cli/named_groups_test.ts"],
     patches: [{
       find: `newest.index > lastIndex ? stored.snapshot : newest`,
       replace: `newest`,
@@ -190,6 +191,7 @@ const BUGS: readonly Bug[] = [
     id: "draft-raises-its-command-version",
     what:
       "a draft commits a `commandVersion` before the older hosts have joined it",
+    tests: ["tests/unit/catalog/restore_test.ts"],
     patches: [{
       find: `...core.conf.addresses, ...hosts`,
       replace: `...core.conf.addresses`,

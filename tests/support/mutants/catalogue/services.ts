@@ -116,11 +116,7 @@ const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     id: "stale-snapshot-installed",
     hazard: "H63",
     what: "a member installs a snapshot that is older than its commit index",
-    tests: [
-      "tests/unit/core/lease_test.ts",
-      "tests/unit/core/membership/disk_test.ts",
-      "tests/unit/core/progress_test.ts",
-    ],
+    tests: ["tests/unit/core/membership/disk_test.ts"],
     patches: [{
       find: `if (snapshot.index <= log.commitIndex) return false;`,
       replace: `if (snapshot.index <= 0) return false;`,

@@ -562,6 +562,14 @@ describe("a snapshot", () => {
     assertEquals([node.commitIndex, node.conf.version], [4, 0]);
   });
 
+  it("changes nothing if it arrives after a newer one (H63)", () => {
+    const node = follower();
+    install(node, { index: 9, term: 2, conf });
+    const response = install(node, { index: 6, term: 2, conf });
+    assert(response?.type === "appendEntriesResponse");
+    assertEquals([response.index, node.lastIndex, node.commitIndex], [9, 9, 9]);
+  });
+
   it("is neither installed nor acknowledged if it contradicts a committed entry (H64)", () => {
     const node = follower();
     assertEquals(install(node, { index: 3, term: 2, conf }), undefined);
