@@ -87,7 +87,10 @@ for (const runtime of RUNTIMES) {
       assertMatch(await response, /^200 /);
       const { code, err } = await ended;
       assertEquals(code, 0);
-      assertMatch(err, /^\S+ balsa info: member 1 is stopping: SIGTERM$/);
+      assertMatch(
+        err,
+        /^.* starts a new log in .*\n\S+ balsa info: member 1 is stopping: SIGTERM$/,
+      );
     });
 
     it("ends a change feed stream cleanly", async () => {
