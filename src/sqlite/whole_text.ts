@@ -14,6 +14,8 @@ import type { SqlValue } from "./types.ts";
 const ESCAPE = "balsa_escape";
 /** Starts an escaped value. It is random, so that no stored text has it. */
 const PREFIX = crypto.randomUUID();
+/** The first word of a query, or of a statement that may have RETURNING. */
+const READS_VALUES = /^(?:select|values|with|insert|replace|update|delete)$/i;
 
 /** A token outside all parentheses, or a closing parenthesis of that level. */
 interface Token {
@@ -50,7 +52,8 @@ export function unescapeText(value: SqlValue): SqlValue {
  *
  * @param selectCount The SELECTs that it runs, including those in views. With
  * several, a column that seems to be stored may be the result of a subquery.
- * @returns `undefined` for PRAGMA and EXPLAIN, which return no stored values.
+ * @returns `undefined` for a statement that has columns but returns no stored
+ * values, such as PRAGMA, EXPLAIN and some forms of ALTER TABLE.
  */
 export function escapeResults(
   sql: string,
@@ -60,7 +63,7 @@ export function escapeResults(
   const tokens = findOuterTokens(sql);
   const find = (word: RegExp) =>
     tokens.findIndex(({ text }) => word.test(text));
-  if (find(/^(?:pragma|explain)$/i) === 0) return undefined;
+  if (find(READS_VALUES) !== 0) return undefined;
   const returning = find(/^returning$/i);
   if (returning >= 0) {
     const names = columns.map(({ name }) => name);

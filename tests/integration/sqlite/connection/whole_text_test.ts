@@ -148,6 +148,26 @@ describe("Text with a NUL character", () => {
     assert(calls < 3, `it has read ${calls} rows`);
   });
 
+  // SQLite checks the rows of these tables with a nested query, which has a column.
+  it("leaves schema changes alone, even if they have result columns", async () => {
+    for (const options of ["", "STRICT", "WITHOUT ROWID"]) {
+      for (const check of ["", "CHECK (c > 0)", "AS (id) NOT NULL"]) {
+        await db.exec(
+          `CREATE TABLE altered (id INTEGER PRIMARY KEY) ${options};
+          INSERT INTO altered VALUES (1)`,
+        );
+        await db.run(`ALTER TABLE altered ADD c INT ${check}`);
+        await db.batch([[`/* d */ alter table altered add d INT ${check}`]]);
+        assertEquals(Object.keys(await db.get("SELECT * FROM altered") ?? {}), [
+          "id",
+          "c",
+          "d",
+        ]);
+        await db.run("DROP TABLE altered");
+      }
+    }
+  });
+
   it("leaves the results of generated statements as SQLite returns them", async () => {
     const plain = new DatabaseSync(":memory:", {
       enableDoubleQuotedStringLiterals: true,
