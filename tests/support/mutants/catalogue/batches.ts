@@ -65,7 +65,7 @@ export const BATCH_BUGS: readonly Mutant[] = [
     id: "cut-call-stays-staged",
     hazard: "–",
     what: "the leader keeps the writes of a call that did not fit",
-    tests,
+    tests: ["tests/integration/machines/define/leader/batch_size_test.ts"],
     patches: [{
       find: `bytes += effect.bytes;`,
       replace: `bytes += effect.bytes;

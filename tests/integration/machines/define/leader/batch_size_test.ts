@@ -160,3 +160,27 @@ describe("the size of batches", () => {
       assertEquals((await runRound(cheap)).batchCount, 2);
     }));
 });
+
+describe("a call that no longer fits in its batch", () => {
+  const newLog = defineMachine({
+    state: { count: 0, rows: new Table<number, Uint8Array>() },
+    commands: {
+      append: {
+        input: z.int(),
+        run(state, bytes) {
+          state.rows.set(++state.count, new Uint8Array(bytes));
+          return state.count;
+        },
+      },
+    },
+  });
+
+  it("leaves no writes for another member's calls to see", () =>
+    withTrio(newLog, async ({ follower, leader, world }) => {
+      const calls = [leader, follower].flatMap(({ commands }) =>
+        [10, 9_000, 9_000].map((bytes) => commands.append(bytes))
+      );
+      const counts = await world.value(Promise.all(calls));
+      assertEquals(counts.toSorted(), [1, 2, 3, 4, 5, 6]);
+    }, { limits: { maxEntryBytes: 16_384 } }));
+});
