@@ -61,6 +61,9 @@ async function assertNoClientIsCut(port: number, request: string) {
       const connection = pooled ?? new Connection(port);
       const response = await connection.send(request).catch(() => null);
       if (response === null) return pooled === undefined ? "told" : "cut";
+      // `Deno.serve` listens until its uploads have ended, but refuses new ones.
+      const isRefused = response.body.includes("the server is closing");
+      if (isRefused && pooled === undefined) return "told";
       if (response.status !== 200) return response.body;
       served.add(id);
       pooled = connection.wasToldToClose ? undefined : connection;
@@ -93,7 +96,7 @@ for (const runtime of RUNTIMES) {
         await Promise.all(clients.map((client) => client.end()));
       }
       const { err } = await server.signal("SIGTERM");
-      assertMatch(err, /^.* is stopping: SIGTERM$/);
+      assertMatch(err, /^.* starts a new log in .*\n.* is stopping: SIGTERM$/);
     });
 
     it("the admin server tells pooled clients before it closes", async () => {
