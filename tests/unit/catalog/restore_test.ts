@@ -91,3 +91,21 @@ it("a group that a newer release restores keeps the version of the older hosts",
       original.status().versions?.stored,
     );
   }));
+
+it("a backup is refused while a host's release is too old to read it", () =>
+  withHosts(3, async (hosts) => {
+    const newMachine = () =>
+      Object.assign(new KvMachine(), { commandVersion: 2 });
+    const [{ catalog }, , third] = await hosts.startAll(() => ({ newMachine }));
+    const original = await catalog.create("a");
+    await until(() => original.status().versions?.stored === 2);
+    await put(original, "kept");
+    await present(third).host.stop();
+    await (await hosts.start(3)).catalog.ready;
+    const backup = await original.backup();
+    await assertRejects(
+      () => catalog.create("b", { backup }),
+      Error,
+      "member 3 runs version 1",
+    );
+  }));

@@ -200,6 +200,7 @@ const BUGS: readonly Bug[] = [
   {
     id: "restore-ignores-an-old-host",
     what: "a backup is restored although a host cannot read it",
+    tests: ["tests/unit/catalog/restore_test.ts"],
     patches: [{
       find: `if (outdated !== undefined &&`,
       replace: `if (outdated === null &&`,
