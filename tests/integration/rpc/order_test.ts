@@ -404,6 +404,29 @@ describe("The first commands of a client", () => {
     },
     DEFAULTS,
   );
+
+  test(
+    "get the status that the application gives a slow exception",
+    async (world) => {
+      world.members.forEach((member, at) => {
+        const rpc = rpcApp(member, {
+          ...OPTIONS,
+          async authorize() {
+            await sleep(120);
+            throw new Error("The token has expired");
+          },
+        });
+        world.apps[at] = new Hono().route("/rpc", rpc)
+          .onError((_, c) => c.text("", 401));
+      });
+      for (const count of range(5)) {
+        const { add } = world.sharing().commands;
+        const calls = range(count).map(() => add(1).catch(({ code }) => code));
+        assertEquals(await Promise.all(calls), calls.map(() => "forbidden"));
+      }
+    },
+    DEFAULTS,
+  );
 });
 
 describe("An order in a request without a session", () => {

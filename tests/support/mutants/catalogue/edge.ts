@@ -251,8 +251,8 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a slow authorize holds up the other calls of its request",
     tests: ["tests/integration/rpc/slow_authorize_test.ts"],
     patches: [{
-      find: `acceptsParts: !isLoneRetry`,
-      replace: `acceptsParts: isLoneRetry`,
+      find: `acceptsParts: !needsStatus`,
+      replace: `acceptsParts: needsStatus`,
     }],
   },
   {
