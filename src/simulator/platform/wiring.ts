@@ -346,6 +346,10 @@ export class Wiring implements HostNetwork {
   #connected(endpoint: SimEndpoint, to: MemberId, target: SimEndpoint): void {
     endpoint.lost.delete(to);
     const { address, clientAddress = null, storageId = null } = target.identity;
+    // If the host moves back, the connection to its earlier address is a new one.
+    for (const other of endpoint.reported) {
+      if (hostAt(other) === to) endpoint.reported.delete(other);
+    }
     const state = { type: "connected", clientAddress, storageId } as const;
     this.#tell(endpoint, address, state);
   }

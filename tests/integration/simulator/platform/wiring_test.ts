@@ -66,6 +66,19 @@ describe("Wiring", () => {
     assertEquals(two.heard, [2]);
   });
 
+  it("reports a new connection to a host that has moved back", async () => {
+    const time = newTime();
+    const { wiring } = newNetwork(time);
+    const one = new Listener(wiring, 1, time);
+    for (const port of [1, 7, 1]) {
+      const two = new Listener(wiring, 2, time, port);
+      one.transport.send(addressOf(2, port), numbered(1));
+      await time.runUntil(time.now + 10);
+      await two.transport.close();
+    }
+    assertEquals(one.states, ["connected", "connected", "connected"]);
+  });
+
   it("delivers a duplicate only if neither process has restarted (H102)", async () => {
     const options = { duplicateRate: 1, replayMs: 0, minDelayMs: 5 };
     for (const isRestarted of [false, true]) {
