@@ -295,13 +295,27 @@ export class Moves implements MoveSteps {
 
   async finish(name: string, plan: MovePlan): Promise<null> {
     const wait = await this.#beginChange(name);
-    return await this.#steps.run(wait, decideFinish, name, plan);
+    await this.#steps.run(wait, decideFinish, name, plan);
+    return await this.#spreadEnd(name, plan, wait);
   }
 
   /** Marks the move as canceled. `revivals.ts` then makes its group serve again. */
   async cancel(name: string, plan: MovePlan): Promise<null> {
     const wait = await this.#beginChange(name);
-    return await this.#steps.run(wait, decideCancel, name, plan);
+    await this.#steps.run(wait, decideCancel, name, plan);
+    return await this.#spreadEnd(name, plan, wait);
+  }
+
+  /** If the move has ended, waits until no responsive host lists it any more. */
+  async #spreadEnd(
+    name: string,
+    plan: MovePlan,
+    wait: CatalogWait,
+  ): Promise<null> {
+    if (moveOf(this.#findEntry(name))?.id !== plan.id) {
+      await this.#steps.untilFollowed(name, this.#groups.list.revision, wait);
+    }
+    return null;
   }
 
   // Both.

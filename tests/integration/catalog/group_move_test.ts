@@ -74,13 +74,15 @@ interface ClusterOptions {
   readonly maxStateBytes?: number;
   /** The second voter runs an older release. */
   readonly isMixed?: boolean;
+  /** How long a message between the hosts takes. */
+  readonly delayMs?: number;
 }
 
 async function startCluster(
   hosts: Hosts,
   deployment: string,
   ids: readonly number[],
-  { groupOptions = {}, isMixed, maxStateBytes }: ClusterOptions = {},
+  { delayMs, groupOptions = {}, isMixed, maxStateBytes }: ClusterOptions = {},
 ) {
   const token = deployment.repeat(8);
   const tokenFile = join(temporaryDirectory(), "token");
@@ -91,7 +93,13 @@ async function startCluster(
   const log = { error() {}, warn: (line: string) => warnings.push(line) };
   const servers = await Promise.all(ids.map(async (id, at) => {
     const limits = { maxStateBytes };
-    const host = await hosts.startHost(id, { deployment, limits, log });
+    const transport = hosts.network.transport();
+    if (delayMs) {
+      const send = transport.send.bind(transport);
+      transport.send = (...args) => !!setTimeout(send, delayMs, ...args);
+    }
+    const options = { deployment, limits, log, transport };
+    const host = await hosts.startHost(id, options);
     const catalog = await startCatalog(host, {
       members: ids.map(addressOf),
       newMachine: () => isMixed && at === 1 ? newOldShop() : newShop(),
@@ -128,12 +136,14 @@ async function startCluster(
     headers: { authorization: `Bearer ${token}` },
     /** Tests replace this to lose, hold or repeat requests. */
     proxy: (_: Request, forward: Forward) => forward(),
+    pickHost: () => turn++ % servers.length,
     fetch: (request: Request): Promise<Response> =>
       cluster.proxy(request, async () => {
-        const { app } = present(servers[turn++ % servers.length]);
+        const { app } = present(servers[cluster.pickHost()]);
         return await app.fetch(request.clone());
       }),
     open: async () => present(await catalog.open(NAME)),
+    lists: () => servers.map(({ catalog }) => catalog.list()),
     groups: (...args: string[]) => cluster.run("groups", ...args),
     run: (...args: string[]) =>
       balsa(...args, `--endpoint=${cluster.url}`, `--token-file=${tokenFile}`),
@@ -421,6 +431,21 @@ describe("A move", () => {
       assertEquals((await west.groups("delete", NAME, "--yes")).code, 0);
       assertEquals(await west.catalog.open(NAME), undefined);
     }));
+
+  it("is over on every host when its command ends", () =>
+    withClusters(async (east, west) => {
+      const assertAgreed = () => assertEquals(...west.lists());
+      for (const host of [0, 1]) {
+        west.pickHost = () => host;
+        await move(east, west);
+        assertAgreed();
+        await interrupt(west, east);
+        await move(west, east, { cancel: true });
+        assertAgreed();
+        await move(west, east);
+        assertAgreed();
+      }
+    }, { delayMs: 20 }));
 
   it("is canceled if the destination refuses the copy", () =>
     withClusters(async (east, west) => {

@@ -208,9 +208,10 @@ class Mover {
     const { name, progress, sleep, source } = this.#options;
     progress("restoring the group in the source");
     for (let waitedMs = 0; waitedMs < REVIVE_MS; waitedMs += POLL_MS) {
-      // A recovery of the source may lose the cancellation, so keep repeating it.
-      await this.#retry(source, "cancel", plan);
       const found = await this.#retry(source, "describe", null);
+      // A recovery of the source may lose the cancellation, so keep repeating it.
+      // The last repetition waits until the other hosts serve the group too.
+      await this.#retry(source, "cancel", plan);
       if (found.plan?.id !== plan.id) return;
       await sleep(POLL_MS);
     }
