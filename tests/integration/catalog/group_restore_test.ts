@@ -279,6 +279,32 @@ describe("catalog.create() with a backup", () => {
       assertEquals(await has(restored, "key"), true);
     }));
 
+  it("keeps the old group under the name until it has committed its fence", () =>
+    withHosts(3, async (hosts) => {
+      let stalled: number | undefined;
+      const [{ catalog }] = await hosts.startAll(() => {
+        const transport = hosts.network.transport();
+        const send = transport.send.bind(transport);
+        transport.send = (address, envelopes) =>
+          send(
+            address,
+            envelopes.filter(({ group, message }) =>
+              group !== stalled ||
+              !("entries" in message && message.entries.length > 0)
+            ),
+          );
+        return { host: { transport } };
+      });
+      const old = await catalog.create("a");
+      const backup = stream(await backUpWithKey(old, "key"));
+      stalled = old.group;
+      const restoring = catalog.create("a", { backup, replace: true });
+      await sleep(2_000);
+      assertEquals(catalog.list(), [{ name: "a", group: old.group }]);
+      stalled = undefined;
+      assertEquals(await has(await restoring, "key"), true);
+    }));
+
   it("does not show an empty member on a host that was down", () =>
     withHosts(3, async (hosts) => {
       const [{ catalog }, , third] = await hosts.startAll();

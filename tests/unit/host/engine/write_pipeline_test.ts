@@ -75,6 +75,23 @@ describe("WritePipeline", () => {
     ]);
   });
 
+  it("flushes a shared batch if any of its writes needs it", async () => {
+    const disk = new MemoryDisk();
+    const { writes } = await pipeline(disk);
+    const owner = { written: noop };
+    writes.add(owner, 1, create, { sync: true });
+    writes.flush();
+    await microtasks();
+    for (let bits = 0; bits < 8; bits++) {
+      for (const bit of [1, 2, 4]) {
+        writes.add(owner, 1, empty, { sync: (bits & bit) !== 0 });
+      }
+      writes.flush();
+      await microtasks();
+      assertEquals(disk.writes.at(-1)?.sync, bits !== 0);
+    }
+  });
+
   it("divides a large batch into several writes", async () => {
     const disk = new MemoryDisk();
     const { writes } = await pipeline(disk);
