@@ -1,7 +1,7 @@
 /** `page()` returns the rows of a sorted model, and behaves like a plain value. */
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
-import { inspect } from "node:util";
+import { inspect, isDeepStrictEqual } from "node:util";
 import * as fc from "fast-check";
 import * as z from "zod";
 import { defineMachine, type Page, Table } from "../../../../../mod.ts";
@@ -73,7 +73,9 @@ const extra = fc.anything({
     fc.constantFrom(null, undefined, true, "\ud800", new Date(1)),
     fc.uint8Array(),
   ],
-});
+})
+  // Bun reports two equal maps as different if their keys look alike.
+  .filter((value) => isDeepStrictEqual(value, structuredClone(value)));
 const entry = fc.tuple(small, small.map((rank): Row => ({ rank })));
 const entries = fc.array(entry, { maxLength: 20 });
 const scan = fc.record({
