@@ -59,6 +59,9 @@ export const PREEMPT = "balsa.catalog.preempt";
 /** An upload that has sent nothing for this long gives way to a new mover. */
 const STALLED_MS = 1_000;
 
+/** A host that stays behind must not make a mover give up on a finished move. */
+const SPREAD_MS = 2_000;
+
 /** A backup that a mover is sending to this host. */
 interface Upload {
   readonly planId: string;
@@ -312,9 +315,10 @@ export class Moves implements MoveSteps {
     plan: MovePlan,
     wait: CatalogWait,
   ): Promise<null> {
-    if (moveOf(this.#findEntry(name))?.id !== plan.id) {
-      await this.#steps.untilFollowed(name, this.#groups.list.revision, wait);
-    }
+    if (moveOf(this.#findEntry(name))?.id === plan.id) return null;
+    const limits = this.#steps.resolveLimits({ timeoutMs: SPREAD_MS });
+    const { revision } = this.#groups.list;
+    await this.#steps.untilFollowed(name, revision, { ...wait, ...limits });
     return null;
   }
 

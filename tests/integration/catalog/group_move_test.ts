@@ -447,6 +447,21 @@ describe("A move", () => {
       }
     }, { delayMs: 20 }));
 
+  it("ends although a host of the source stays behind", () =>
+    withClusters(async (east, _, hosts) => {
+      const north = await startCluster(hosts, "north", [5, 6, 7]);
+      north.pickHost = () => 0;
+      await withFetch([north], async () => {
+        await move(east, north);
+        await north.catalog.member.transferLeadership(1);
+        await (await north.open()).transferLeadership(1);
+        const release = holdWrites(hosts, [7]);
+        const moving = move(north, east).finally(release);
+        assertEquals(await Promise.race([moving, sleep(8_000)]), "east");
+      });
+      await assertHome(east, north);
+    }));
+
   it("is canceled if the destination refuses the copy", () =>
     withClusters(async (east, west) => {
       intercept(east, /\/begin$/, async (forward) => {
