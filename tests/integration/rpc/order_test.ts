@@ -377,7 +377,7 @@ describe("The first commands of a client", () => {
     "run once and in order, however slowly each is admitted or refused at first",
     async (world) => {
       let total = 0;
-      for (let seed = 1; seed <= 40; seed++) {
+      for (let seed = 1; seed <= 60; seed++) {
         const random = seededRandom(seed);
         const readyAt = performance.now() + 1_000 * random();
         world.members.forEach((member, at) => {
@@ -386,8 +386,11 @@ describe("The first commands of a client", () => {
             async authorize() {
               const isDown = performance.now() < readyAt && random() < 0.7;
               await sleep(300 * random());
-              if (isDown) throw new RaftError("noLeader", "It is starting");
-              return "clerk";
+              if (!isDown) return "clerk";
+              // Only a plain error reaches `onError`, and is not sent in parts.
+              throw seed > 40
+                ? new Error("It is starting")
+                : new RaftError("noLeader", "It is starting");
             },
           });
           world.apps[at] = new Hono().route("/rpc", rpc)
