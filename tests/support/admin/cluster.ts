@@ -117,8 +117,10 @@ export class InMemoryCluster {
       });
       this.servers.push({ host, storage, member, app });
     }
+    // Without `staleMs`, a follower is unready whenever it has an entry to apply.
     await until(() =>
-      this.servers.every(({ member }) => member.status().ready)
+      this.servers.map(({ member }) => member.status())
+        .every(({ ready, staleMs }) => ready && staleMs !== null)
     );
     return this;
   }
