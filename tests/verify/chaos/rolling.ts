@@ -21,7 +21,7 @@ const WAIT_TIMEOUT_MS = 60_000;
 export interface RollingOptions {
   /** What the members run after their restart. */
   readonly program: Command;
-  /** What the members run before their restart. Default: the same. */
+  /** What the members run at first, and again after a second round of restarts. */
   readonly before?: Command | undefined;
   readonly transport: TransportName;
   /** Additional flags for `serve`. */
@@ -105,7 +105,7 @@ class Client {
   }
 }
 
-/** Waits until `balsa restart-plan` allows a member to stop. */
+/** Waits until `balsa restart-plan` has reserved a member. */
 async function untilItMayStop(
   id: number,
   ports: readonly number[],
@@ -116,13 +116,19 @@ async function untilItMayStop(
   if (code !== 0) throw new Error(err);
 }
 
-/** Restarts each member once. The first one is the leader. */
+async function untilReady(url: string): Promise<void> {
+  const flags = ["--endpoint", url, "--wait", `${WAIT_TIMEOUT_MS}ms`];
+  const { code, err } = await balsa("ready", ...flags);
+  if (code !== 0) throw new Error(err);
+}
+
+/** Restarts each member, the leader first. With `before`, then rolls back. */
 export async function runRolling(
   options: RollingOptions,
 ): Promise<RollingReport> {
-  const { before = options.program, program, report = () => {} } = options;
+  const { before, program, report = () => {} } = options;
   const cluster = await KvCluster.create({
-    programs: [before],
+    programs: [before ?? program],
     transport: options.transport,
     flags: options.flags,
   });
@@ -164,40 +170,48 @@ export async function runRolling(
     while (times.length < from + options.requestsBetween) await sleep(10);
     report(`without a restart: ${describeTimes(times.slice(from))}`);
   };
-  try {
-    await cluster.startAll();
-    await cluster.caughtUp();
-    const groups = new NamedGroups(cluster);
+  const groups = new NamedGroups(cluster);
+  const restart = async (id: number, release: Command) => {
+    await untilItMayStop(id, ports);
+    const from = times.length;
+    const start = performance.now();
+    phase = `while member ${id} stops`;
+    const ending = await cluster.end(id, "SIGTERM");
+    if (ending.code !== 0) {
+      failures.push(`member ${id} ended with ${JSON.stringify(ending)}`);
+    }
+    phase = `while member ${id} starts`;
+    const stopped = performance.now();
+    await cluster.start(id, release);
+    await untilReady(cluster.url(id));
+    const stopMs = Math.round(stopped - start);
+    const startMs = Math.round(performance.now() - stopped);
+    report(
+      `member ${id} stopped in ${stopMs} ms and was ready in ${startMs} ms: ${
+        describeTimes(times.slice(from))
+      }`,
+    );
+    phase = `after the restart of member ${id}`;
+  };
+  const rollOut = async (release: Command) => {
     await groups.prepare();
-    const work = Promise.all(clients.map(run));
     await pause();
     const leader = await cluster.leader();
     const order = [leader, ...cluster.ids.filter((id) => id !== leader)];
     for (const [at, id] of order.entries()) {
-      await untilItMayStop(id, ports);
-      const from = times.length;
-      const start = performance.now();
-      phase = `while member ${id} stops`;
-      const ending = await cluster.end(id, "SIGTERM");
-      if (ending.code !== 0) {
-        failures.push(`member ${id} ended with ${JSON.stringify(ending)}`);
-      }
-      phase = `while member ${id} starts`;
-      const stopped = performance.now();
-      await cluster.start(id, program);
-      // The next member may stop when this one is ready.
-      const next = order[(at + 1) % order.length] ?? id;
-      await untilItMayStop(next, ports);
-      const stopMs = Math.round(stopped - start);
-      const startMs = Math.round(performance.now() - stopped);
-      report(
-        `member ${id} stopped in ${stopMs} ms and was ready in ${startMs} ms: ${
-          describeTimes(times.slice(from))
-        }`,
-      );
-      phase = `after the restart of member ${id}`;
-      await groups.change(id, next);
+      await restart(id, release);
+      await groups.change(id, order[(at + 1) % order.length] ?? id);
       await pause();
+    }
+  };
+  try {
+    await cluster.startAll();
+    await cluster.caughtUp();
+    const work = Promise.all(clients.map(run));
+    await rollOut(program);
+    if (before !== undefined) {
+      report("rolling back");
+      await rollOut(before);
     }
     isOver = true;
     await work;

@@ -21,7 +21,7 @@ export class NamedGroups {
     this.#cluster = cluster;
   }
 
-  /** Creates the groups that exist before the first restart. */
+  /** Creates the groups that exist before a round of restarts. */
   async prepare(): Promise<void> {
     for (const id of this.#cluster.ids) {
       await this.#create(id);

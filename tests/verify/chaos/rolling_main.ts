@@ -1,7 +1,7 @@
 /**
  * `deno task verify rolling -- [FLAGS]`: restarts all members one after another
- * under load. With `--from COMMIT`, the members first run that release, and
- * each restart upgrades a member to the current sources. Exits with 0 if no
+ * under load. With `--from COMMIT`, the members first run that release, are
+ * upgraded to the current sources, and are then rolled back. Exits with 0 if no
  * request failed and the 99th percentile of the response times is below the
  * limit, otherwise with 1.
  *
@@ -53,7 +53,7 @@ async function main(): Promise<number> {
     report: (line) => console.log(line),
   });
   for (const failure of failures.slice(0, 50)) console.error(failure);
-  const upgrade = from === undefined ? "" : ` from ${from}`;
+  const upgrade = from === undefined ? "" : ` from ${from} and back`;
   console.log(
     `${runtime}${upgrade}, ${transport}: ${failures.length} failed and ${retriedCount} retried; ${
       describeTimes(times)
