@@ -307,8 +307,9 @@ export class Trial {
     const { code, err } = await this.#runOnce("cancel");
     deepStrictEqual(code, 1);
     match(err, /the destination.* status 502.*The move is unfinished/s);
-    doesNotMatch(err, /JSON|<html/);
-    const lost = present(/--lost=([\w-]+)/.exec(err)?.[1]);
+    // A pasted `--lost` would leave two copies if only the URL is wrong.
+    doesNotMatch(err, /JSON|<html|--lost/);
+    const lost = present(/"([\w-]+)" is shut down for good/.exec(err)?.[1]);
     await this.#succeed(this.#runOnce("cancel", { lost }));
     for (const host of this.#receivers) host.start();
   }
