@@ -76,14 +76,17 @@ export class MemberShares {
 
   /**
    * For the simulator: returns true if the host has a wrong amount. A caller may
-   * abort between turns, which the next tick reports.
+   * abort between turns, which the next tick reports. An asynchronous apply may
+   * change the machine between turns, which is reported when it ends.
    */
-  hasUnreported(mayHaveAborted: boolean): boolean {
-    return this.#shares.some(({ amount, holder }, at) =>
-      mayHaveAborted && this.#causes[at] === CHANGE.calls
+  hasUnreported(mayHaveAborted: boolean, isApplying: boolean): boolean {
+    return this.#shares.some(({ amount, holder }, at) => {
+      const cause = this.#causes[at];
+      if (isApplying && cause === CHANGE.applied) return false;
+      return mayHaveAborted && cause === CHANGE.calls
         ? holder.measure() > amount
-        : holder.measure() !== amount
-    );
+        : holder.measure() !== amount;
+    });
   }
 
   close(): void {

@@ -20,6 +20,8 @@ const SEARCHES = [
   ["simulator", "--workers 1 --seeds 136401119..136401119 --scenario moves"],
   // A removed leader stays in office, and keeps retrying its state check.
   ["simulator", "--workers 1 --seeds 132400562..132400562"],
+  // The history of a key-value store grows during an asynchronous apply.
+  ["simulator", "--workers 1 --seeds 93454228..93454228 --machine kv"],
   ["crash", "--seed 1 --states 2000"],
 ] as const;
 
