@@ -151,9 +151,13 @@ for (const [name, tool] of Object.entries(TOOLS)) {
               balsa backup orders.backup
               ${KILL}; lose 2 3; cp -a data/server-1 survivor
               printf "DEPLOYMENT=orders-2\\nJOIN=true\\n" >>server-1.env`);
-            // Expand the storage id once, because the command changes it.
+            // Expand the storage id once, because the command changes it. After
+            // "=", `run` leaves it alone.
             const command = (await run(`echo ${adapt(tool.command)}`))
-              .replace("balsa", "$BALSA");
+              .replace("balsa", "$BALSA").replace(
+                "--storage-id ",
+                "--storage-id=",
+              );
             // Loading the program takes longer than its work, so skip that part.
             const begin = `${tool.reset}
               ${command} & pid=$!
