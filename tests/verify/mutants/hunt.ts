@@ -5,8 +5,10 @@
  *
  * @module
  */
+import { writeSync } from "node:fs";
 import process from "node:process";
 import { RawNode } from "../../../src/core/raw_node.ts";
+import { VirtualTime } from "../../../src/simulator/base/virtual_time.ts";
 import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
 import { REAL_PARTS } from "../../support/simulator/real_links.ts";
 import { simulateNamed } from "../../support/simulator/scenarios.ts";
@@ -18,6 +20,16 @@ const { from, through, stride, runs, checkers }: SimulatorCheck = JSON.parse(
 );
 
 if (checkers !== undefined) RawNode.prototype.check = () => {};
+
+// The caller takes silence for a hang, but a long run on busy cores is none.
+const { later } = VirtualTime.prototype;
+let second = 0;
+VirtualTime.prototype.later = function (...args) {
+  const current = Math.floor(this.now / 1_000);
+  if (current !== second) writeSync(1, "\n");
+  second = current;
+  later.apply(this, args);
+};
 
 for (let seed = from; seed <= through; seed++) {
   if (seed % stride !== 0) continue;
