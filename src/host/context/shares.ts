@@ -75,9 +75,9 @@ export class MemberShares {
   }
 
   /**
-   * For the simulator: returns true if the host has a wrong amount. A caller may
-   * abort between turns, which the next tick reports. An asynchronous apply may
-   * change the machine between turns, which is reported when it ends.
+   * For the simulator: returns true if the host has a wrong amount. Two changes
+   * between turns are reported late by design: an aborted call at the next tick,
+   * and the effects of an asynchronous apply when it ends.
    */
   hasUnreported(mayHaveAborted: boolean, isApplying: boolean): boolean {
     return this.#shares.some(({ amount, holder }, at) => {

@@ -117,7 +117,7 @@ export class InMemoryCluster {
       });
       this.servers.push({ host, storage, member, app });
     }
-    // Without `staleMs`, a follower is unready whenever it has an entry to apply.
+    // While `staleMs` is null, any unapplied entry makes a follower not ready.
     await until(() =>
       this.servers.map(({ member }) => member.status())
         .every(({ ready, staleMs }) => ready && staleMs !== null)

@@ -210,7 +210,7 @@ class Mover {
     for (let waitedMs = 0; waitedMs < REVIVE_MS; waitedMs += POLL_MS) {
       const found = await this.#retry(source, "describe", null);
       // A recovery of the source may lose the cancellation, so keep repeating it.
-      // The last repetition waits until the other hosts serve the group too.
+      // Once the move has ended, this step waits for the other hosts to catch up.
       await this.#retry(source, "cancel", plan);
       if (found.plan?.id !== plan.id) return;
       await sleep(POLL_MS);

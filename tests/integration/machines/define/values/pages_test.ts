@@ -74,7 +74,7 @@ const extra = fc.anything({
     fc.uint8Array(),
   ],
 })
-  // Bun reports two equal maps as different if their keys look alike.
+  // Bun's deep equality fails on a map with two structurally equal keys.
   .filter((value) => isDeepStrictEqual(value, structuredClone(value)));
 const entry = fc.tuple(small, small.map((rank): Row => ({ rank })));
 const entries = fc.array(entry, { maxLength: 20 });
