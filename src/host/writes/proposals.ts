@@ -247,13 +247,9 @@ export class Proposals<R> {
   /** Retries or rejects overdue forwarded proposals, and enforces deadlines. */
   expire(now: number): void {
     // The leader looks idle while a large request is on its way, but links that
-    // close when idle must stay open for the response. Only ticks remove a request
-    // that nobody awaits.
-    if (this.#forwarded.size > 0) {
-      const { core, engine } = this.#context;
-      const isAwaited = this.#calls.count > 0;
-      if (!isAwaited || engine.transport.idleMs !== undefined) core.wake();
-    }
+    // close when idle must stay open for the response.
+    const { core, engine: { transport } } = this.#context;
+    if (this.#forwarded.size > 0 && transport.idleMs !== undefined) core.wake();
     const overdue = this.#forwarded.takeOverdue(now);
     for (const proposal of overdue) {
       if (proposal.stage !== "forwarded") continue;

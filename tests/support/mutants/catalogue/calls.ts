@@ -40,6 +40,16 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     }],
   },
   {
+    id: "lost-forward-stays-load",
+    hazard: "H36",
+    what: "a quiesced follower counts its lost proposals as load for good",
+    tests: ["tests/unit/host/member/quiesce_test.ts"],
+    patches: [{
+      find: `context.mayHaveCalls && this.#hasCalls) &&`,
+      replace: `context.mayHaveCalls && this.pendingCount > 0) &&`,
+    }],
+  },
+  {
     id: "deadline-says-not-appended",
     hazard: "H104",
     what: "a timeout reports an appended proposal as not appended",

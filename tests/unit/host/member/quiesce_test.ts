@@ -13,6 +13,7 @@ import {
   withWorld,
   type World,
 } from "../../../support/host/world.ts";
+import { drawFrom } from "../../../support/random.ts";
 
 const QUIET = { tuning: { quiesceTicks: 20 } } as const;
 const GONE = {
@@ -84,6 +85,33 @@ describe("a quiesced group", () => {
       await assertSilent(world);
       assertEquals(leader.status().term, term);
     }));
+
+  it("forgets forwarded proposals that were lost, however their calls end", async () => {
+    for (let seed = 1; seed <= 12; seed++) {
+      await withWorld(3, async (world) => {
+        const draw = drawFrom(seed);
+        const { follower, leader } = await quiescedGroup(world);
+        const aborter = new AbortController();
+        const signal = seed % 3 === 0 ? aborter.signal : undefined;
+        world.network.drop = ({ envelopes }) =>
+          envelopes.some(({ message }) => message.type === "propose");
+        // The last call ends after the group has quiesced again.
+        watch(follower.propose("lost", { signal, timeoutMs: 9_000 }));
+        for (let round = 3 + draw(3); round > 0; round--) {
+          watch(follower.propose("lost", { timeoutMs: 100 + draw(300) }));
+          await world.advance((10 + draw(10)) * TICK_MS);
+          await world.value(leader.propose("b"));
+        }
+        await world.advance(40 * TICK_MS);
+        world.network.heal();
+        aborter.abort();
+        await world.advance(15_000);
+        await assertSilent(world);
+        // If they still counted as load, this call would be shed.
+        await world.value(follower.propose("c", { timeoutMs: 500 }));
+      });
+    }
+  });
 
   for (const isCut of [true, false]) {
     it(`${isCut ? "replaces a silent" : "keeps a healthy"} leader after late pings`, () =>

@@ -17,7 +17,6 @@ import { memberContext } from "../../../support/host/member_context.ts";
 
 it("a forwarded call is removed some time after all its callers have timed out", async () => {
   const core: Partial<RawNode> = {
-    wake: () => {},
     id: 1,
     role: "follower",
     leader: 2,
