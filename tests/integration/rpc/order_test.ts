@@ -326,6 +326,56 @@ describe("The commands of a request that has failed", () => {
   }, DEFAULTS);
 
   test(
+    "keep each identity's order, whichever of them is refused at first",
+    async (world) => {
+      const identify = (input: unknown) => Number(input) % 2 ? "ada" : "clerk";
+      let [overtakenCount, total] = [0, 0];
+      for (let seed = 1; seed <= 100; seed++) {
+        const random = seededRandom(seed);
+        const inputs = range(3 + seed % 3).map((at) =>
+          2 * at + (random() < 0.5 ? 1 : 0)
+        );
+        let refusalCount = 0;
+        const rpc = rpcApp(world.member, {
+          ...OPTIONS,
+          authorize({ input }) {
+            const isDown = input !== 0 && refusalCount < 6 && random() < 0.5;
+            if (!isDown) return identify(input);
+            refusalCount++;
+            // Calls that fail for different reasons may be retried separately.
+            throw new RaftError(
+              random() < 0.5 ? "noLeader" : "stopped",
+              "Down",
+            );
+          },
+        });
+        world.apps[0] = new Hono().route("/rpc", rpc);
+        const { add } = world.sharing({}, URLS.slice(0, 1)).commands;
+        assertEquals(await add(0), total);
+        const calls = inputs.map((input) => add(input));
+        await Promise.allSettled(calls);
+        const latest = { ada: 0, clerk: 0 };
+        for (const [at, call] of calls.entries()) {
+          const result = await call.catch(() => undefined);
+          if (result === undefined) {
+            // No fault of its caller, who may repeat it.
+            assertEquals(await failure(call), "timeout notAppended");
+            overtakenCount++;
+            continue;
+          }
+          const caller = identify(inputs[at]);
+          assert(result > latest[caller], `seed ${seed}`);
+          latest[caller] = result;
+          total += present(inputs[at]);
+        }
+      }
+      assert(overtakenCount > 0);
+      assertEquals(await world.member.queries.total(), total);
+    },
+    DEFAULTS,
+  );
+
+  test(
     "all end, even if one identity's session fails for good",
     async (world) => {
       const { member } = world;
