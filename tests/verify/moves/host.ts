@@ -229,11 +229,12 @@ const calls = {
     return { group: member.group, checksum };
   },
   /**
-   * Bun lets garbage grow to more than half of the live memory, even with `--smol`.
-   * The resident memory could then not tell it from a buffered copy.
+   * The resident memory cannot tell garbage from a buffered copy. V8 lets over
+   * 100 MB of it pile up, and Bun more than half of the live memory.
    */
   collectGarbageOften() {
-    if ("Bun" in globalThis) collector ??= setInterval(collectGarbage, 250);
+    const everyMs = "Bun" in globalThis ? 250 : 1_000;
+    collector ??= setInterval(collectGarbage, everyMs);
   },
   delete: (name: string) => catalog.delete(name),
   /** Writes only if the number of the name's group is in the range. */
