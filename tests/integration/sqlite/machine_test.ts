@@ -4,6 +4,7 @@ import { describe, it } from "node:test";
 import { machineCases } from "@balsa/raft/testing";
 import type { CommittedCommand } from "../../../src/contracts/state_machine.ts";
 import { type Part, RUN_BLOCKS } from "../../../src/codec/sqlite_format.ts";
+import type { RawResult } from "../../../src/sqlite/connection.ts";
 import { SqliteMachine } from "../../../src/sqlite/machine.ts";
 import { parseScript } from "../../../src/sqlite/statements.ts";
 import { systemClock } from "../../../src/util/clock.ts";
@@ -98,6 +99,27 @@ describe("SqliteMachine", () => {
       ),
       [5n, "ok"],
     );
+  });
+
+  it("runs the first write after a restore on the restored rows", async () => {
+    await using behind = create();
+    await using ahead = create();
+    await behind.open();
+    await ahead.open();
+    await apply(ahead, await write(behind, "CREATE TABLE t AS SELECT 1 a"));
+    // Leaves no stale block that the next write would copy anyway.
+    while (!behind.scratch.refresh());
+    await write(ahead, "UPDATE t SET a = a + 10");
+    const snapshot = ahead.snapshot();
+    await behind.restore(snapshot.chunks());
+    snapshot.release?.();
+    await apply(ahead, await write(behind, "UPDATE t SET a = a + 100"));
+    for (const machine of [behind, ahead]) {
+      const outcome = machine.query(["SELECT a FROM t", [], {}]);
+      assert("value" in outcome);
+      const [, rows] = outcome.value as RawResult;
+      assertEquals(rows, [[111]]);
+    }
   });
 
   it("copies and truncates a large file in slices", async () => {

@@ -148,7 +148,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     id: "sqlite-ignores-fence",
     hazard: "–",
     what: "the leader runs a batch although its sender has a later receipt",
-    tests: ["tests/integration/sqlite/late_parts_test.ts"],
+    tests: ["tests/integration/sqlite/forwarding_test.ts"],
     scenario: "sqlite",
     patches: [{
       find: `(summary.receipts.get(member)?.version ?? 0) > after`,
