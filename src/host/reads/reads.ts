@@ -261,7 +261,7 @@ export class Reads<Q, A> {
     this.leaderChanged();
     this.#shedder.sample(now);
     if (!this.#isWriting) this.#repeatProvisional();
-    if (this.#calls.count === 0) return;
+    if (this.#calls.count === 0 && !this.hasQueue) return;
     for (const round of this.#rounds) {
       if (now - round.requestedAt < this.#context.electionMs / 2) continue;
       if (round.reads.every((read) => read.isSettled)) this.#drop(round);

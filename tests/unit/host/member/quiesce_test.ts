@@ -1,6 +1,7 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { isRaftError, RaftError } from "../../../../src/contracts/errors.ts";
+import { scaled } from "../../../support/effort.ts";
 import { Journal } from "../../../support/host/machines.ts";
 import { leaderAndFollower } from "../../../support/host/outcomes.ts";
 import {
@@ -109,6 +110,54 @@ describe("a quiesced group", () => {
         await assertSilent(world);
         // If they still counted as load, this call would be shed.
         await world.value(follower.propose("c", { timeoutMs: 500 }));
+      });
+    }
+  });
+
+  it("rests again after more reads were lost than can be in flight", () =>
+    withWorld(3, async (world) => {
+      const { follower } = await quiescedGroup(world);
+      world.network.drop = ({ envelopes }) =>
+        envelopes.some(({ message }) => message.type === "readIndex");
+      for (let count = 0; count < 8; count++) {
+        watch(follower.read(null, { timeoutMs: 2 * TICK_MS }));
+        await world.advance(1);
+      }
+      await world.advance(60 * TICK_MS);
+      await assertSilent(world);
+    }));
+
+  it("rests again, whichever messages of its calls were lost", async () => {
+    const types = ["propose", "readIndex", "appendEntries", "heartbeat"]
+      .flatMap((type) => [type, `${type}Response`]);
+    for (let seed = 1; seed <= scaled(50); seed++) {
+      await withWorld(3, async (world) => {
+        const draw = drawFrom(seed);
+        const { members } = await quiescedGroup(world);
+        for (const member of members) {
+          const lost = types.filter(() => draw(3) === 0);
+          world.network.drop = ({ envelopes }) =>
+            envelopes.some(({ message }) => lost.includes(message.type));
+          const aborter = new AbortController();
+          for (let count = 8 + draw(16); count > 0; count--) {
+            const wait = {
+              signal: draw(2) ? aborter.signal : undefined,
+              timeoutMs: 1 + draw(draw(2) ? 100 : 3_000),
+            };
+            if (draw(3) === 0) watch(member.propose("b", wait));
+            else watch(member.read(null, wait));
+            await world.advance(1 + draw(10));
+          }
+          await world.advance(draw(10) * TICK_MS);
+          aborter.abort();
+        }
+        world.network.heal();
+        await world.advance(20_000);
+        await assertSilent(world);
+        for (const member of members) {
+          await world.value(member.propose("c", { timeoutMs: 500 }));
+          await world.value(member.read(null, { timeoutMs: 500 }));
+        }
       });
     }
   });
