@@ -358,8 +358,8 @@ describe("The commands of a request that has failed", () => {
         for (const [at, call] of calls.entries()) {
           const result = await call.catch(() => undefined);
           if (result === undefined) {
-            // No fault of its caller, who may repeat it.
-            assertEquals(await failure(call), "timeout notAppended");
+            // It is no fault of its caller.
+            assertEquals(await failure(call), "timeout unknown");
             overtakenCount++;
             continue;
           }
