@@ -22,7 +22,7 @@ import { filesWith } from "../../support/file_search.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
-import { until } from "../../support/waiting.ts";
+import { sleep, until } from "../../support/waiting.ts";
 
 /** The first tenant gets the number that is the name of the second. */
 const NAMES = [
@@ -329,6 +329,30 @@ describe("the offline commands with a catalog", () => {
       }
     }, REAL_IO);
   });
+
+  for (const stage of ["bootstrapping", "active"]) {
+    it(`repair does not restart a creation that has lost the stage "${stage}"`, async () => {
+      const start = (hosts: Hosts) =>
+        hosts.start(1, { host: { storage: onDisk(stage) } });
+      await withHosts(1, async (hosts) => {
+        const { catalog } = await start(hosts);
+        await put(await catalog.create("acme"), "key");
+      }, REAL_IO);
+      damage(path(stage), stage);
+      const { code, err } = await balsa("repair", path(stage), "--yes");
+      assertEquals(code, 0, err);
+
+      await withHosts(1, async (hosts) => {
+        const { catalog } = await start(hosts);
+        await catalog.ready;
+        // Long enough for a creation to finish, which would give an empty tenant.
+        await sleep(1_000);
+        assertEquals(catalog.list(), []);
+        const create = () => catalog.create("acme", { ifMissing: true });
+        await assertRejects(create, RaftError, "kept it as number:");
+      }, REAL_IO);
+    });
+  }
 
   it("repair singles out the damaged tenant", async () => {
     const directory = copy("2", "damaged");
