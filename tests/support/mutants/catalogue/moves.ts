@@ -6,6 +6,7 @@
  */
 import type { Bug, Mutant } from "../mutant.ts";
 
+const DECISIONS_TEST = "tests/unit/catalog/decisions_test.ts";
 const MOVE_TEST = "tests/integration/catalog/group_move_test.ts";
 const REPAIR_TEST = "tests/integration/recovery/repaired_tenants_test.ts";
 
@@ -21,6 +22,7 @@ const BUGS: readonly Bug[] = [
   {
     id: "move-cancels-without-refusal",
     what: "the source serves again while the destination may still accept",
+    tests: [MOVE_TEST],
     patches: [{
       find: `await this.#ask("decide", plan)`,
       replace: `await this.#ask("inspect", plan)`,
@@ -37,6 +39,7 @@ const BUGS: readonly Bug[] = [
   {
     id: "moving-group-can-change",
     what: "the source deletes or replaces a group that is moving",
+    tests: [DECISIONS_TEST],
     patches: [{
       find: `{ key: MOVING + name, exists: false },`,
       replace: ``,
@@ -73,6 +76,7 @@ const BUGS: readonly Bug[] = [
   {
     id: "revival-replaces-its-successor",
     what: "a second host undoes a canceled move again, and discards new writes",
+    tests: [DECISIONS_TEST],
     patches: [{
       find: `old === restore.move.group ?`,
       replace: `old > 0 ?`,
@@ -82,6 +86,7 @@ const BUGS: readonly Bug[] = [
     id: "move-accepts-any-destination",
     what:
       "the wrong cluster refuses a plan, so the source serves a second copy",
+    tests: [MOVE_TEST],
     patches: [{
       find:
         `plan.to === cluster.deployment && plan.clusterId === cluster.clusterId`,

@@ -38,6 +38,7 @@ const BUGS: readonly Bug[] = [
   {
     id: "recovery-continues-a-creation",
     what: "a creation that a recovery has rewound starts over, empty",
+    tests: ["tests/integration/cli/named_groups_test.ts"],
     patches: [{
       find: `...isUnfinished ? [ifUnchanged(entry, [drop(owner)])] : [],`,
       replace: ``,
@@ -131,6 +132,7 @@ const BUGS: readonly Bug[] = [
   {
     id: "restores-share-the-same-room",
     what: "restores through different hosts together exceed the quota",
+    tests: ["tests/unit/catalog/quota_test.ts"],
     patches: [{
       find: `if (obstacle !== null || this.#checkQuota`,
       replace: `if (obstacle !== "" || this.#checkQuota`,
@@ -139,6 +141,7 @@ const BUGS: readonly Bug[] = [
   {
     id: "group-stores-no-name",
     what: "a recovery takes a created group for one that never served",
+    tests: ["tests/integration/cli/named_groups_test.ts"],
     patches: [{
       find: `await this.#memberOf(entry).recordName(entry.name);`,
       replace: `{}`,
@@ -174,6 +177,7 @@ const BUGS: readonly Bug[] = [
   {
     id: "removed-host-leaves-a-failed-group",
     what: "a removed host exits although it has the data of a failed group",
+    tests: ["tests/unit/catalog/next_action_test.ts"],
     patches: [{
       find: `own?.stopped === null || listed?.mayNeedRemovedHost`,
       replace: `own?.stopped === null || !own && listed?.mayNeedRemovedHost`,
@@ -238,6 +242,7 @@ const BUGS: readonly Bug[] = [
   {
     id: "clones-share-task-keys",
     what: "the tasks of two clones have the same keys",
+    tests: ["tests/integration/golden/catalog_test.ts"],
     patches: [{
       find: `own?.history ?? `,
       replace: ``,
@@ -246,6 +251,7 @@ const BUGS: readonly Bug[] = [
   {
     id: "neighbor-shrinks-the-key-limit",
     what: "a full host refuses the idempotency keys of a small group",
+    tests: ["tests/unit/host/limits/state_memory_test.ts"],
     patches: [{
       find: `Math.max(share, margin)`,
       replace: `quota(1) * QUOTA_RATIO`,
