@@ -42,6 +42,8 @@ describe("The simulated bank", () => {
           clock: { jitterMs: 0 },
           limits: { maxPendingCount: 1_000, maxPendingBytes: 1 << 20 },
           core: {
+            // With one entry per message, each reordering resends hundreds.
+            maxAppendBytes: 1 << 20,
             maxUncommittedBytes: 1 << 20,
             maxInflightCount: 256,
             maxInflightBytes: 1 << 20,
