@@ -1,5 +1,6 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertThrows } from "@std/assert";
+import { refuseConflict } from "../../../src/core/log_conflict.ts";
 import type { Message } from "../../../src/core/mod.ts";
 import { readActions, writeActions } from "./actions.ts";
 import { parseArguments } from "./arguments.ts";
@@ -128,6 +129,10 @@ describe("assumptions of the search", () => {
       member.perform({ type: "deliver", message }, "works");
       return { key: memberKey(member), sent: member.takeSent() };
     };
+    // A refused message is from another history, or so late that it is ignored.
+    // The search covers that as a loss, so its simpler form only adds states.
+    const isRefused = (number: number, message: Message) =>
+      refuseConflict(locals.rebuild(number).raft, message);
     let cases = 0;
     for (let number = 0; number < locals.size; number += 3) {
       const { hearing } = locals.at(number);
@@ -137,10 +142,13 @@ describe("assumptions of the search", () => {
         const { message } = input;
         const alike = simplifyMessage(hearing, message);
         if (messageKey(alike) !== messageKey(message)) {
+          if (isRefused(number, message)) continue;
           cases++;
           assertEquals(after(number, alike), after(number, message));
         }
-        if (!maySettle(hearing, message)) continue;
+        if (!maySettle(hearing, message) || isRefused(number, message)) {
+          continue;
+        }
         for (const sender of [...senders.values()].slice(0, 20)) {
           const left = settled(hearing, sender, message, 2);
           if (left === message) continue;
