@@ -92,6 +92,15 @@ describe("KvMachine in the simulator", () => {
     const machines = new Map<number, KvMachine>();
     let operations = 0;
     let isDamaged = false;
+    const damageIfQuiet = (machine: KvMachine) => {
+      // Wait until all members have applied the writes. Otherwise the
+      // simulator detects the damage after the next write.
+      const revisions = [...machines.values()].map(({ revision }) => revision);
+      const isQuiet = operations > WRITES + 10 && new Set(revisions).size === 1;
+      if (isDamaged || !isQuiet) return;
+      isDamaged = true;
+      machine.apply([{ index: 0, term: 0, command: put("key 5") }]);
+    };
     const { failure } = await simulate({
       seed: 1,
       overrides: {
@@ -105,6 +114,14 @@ describe("KvMachine in the simulator", () => {
       machine(_, owner) {
         const machine = new KvMachine();
         if (owner !== undefined) machines.set(owner.id, machine);
+        if (owner?.id !== 2) return machine;
+        // The simulator rejects a machine whose size changes while it is not running.
+        const query = machine.query.bind(machine);
+        machine.query = (...args) => {
+          const answer = query(...args);
+          damageIfQuiet(machine);
+          return answer;
+        };
         return machine;
       },
       next(_, serial) {
@@ -113,18 +130,6 @@ describe("KvMachine in the simulator", () => {
         return serial < WRITES
           ? { type: "command", command: put(`key ${serial}`) }
           : { type: "query", query };
-      },
-      onEvent() {
-        // Wait until all members have applied the writes. Otherwise the
-        // simulator detects the damage after the next write.
-        const revisions = [...machines.values()].map(({ revision }) =>
-          revision
-        );
-        const isQuiet = operations > WRITES + 10 &&
-          new Set(revisions).size === 1;
-        if (isDamaged || !isQuiet) return;
-        isDamaged = true;
-        machines.get(2)?.apply([{ index: 0, term: 0, command: put("key 5") }]);
       },
     });
     const { message = "" } = failure ?? {};
