@@ -229,12 +229,19 @@ const calls = {
     return { group: member.group, checksum };
   },
   /**
-   * The resident memory cannot tell garbage from a buffered copy. V8 lets over
-   * 100 MB of it pile up, and Bun more than half of the live memory.
+   * The resident memory cannot tell garbage from a buffered copy. Deno KV leaves
+   * over 100 MB of it, and Bun more than half of the live memory. Garbage grows
+   * with the CPU time, and needless collections would slow the move.
    */
   collectGarbageOften() {
-    const everyMs = "Bun" in globalThis ? 250 : 1_000;
-    collector ??= setInterval(collectGarbage, everyMs);
+    if (!("Bun" in globalThis) && options.storage !== "deno-kv") return;
+    let start = process.cpuUsage();
+    collector ??= setInterval(() => {
+      const { system, user } = process.cpuUsage(start);
+      if (system + user < 300_000) return;
+      collectGarbage();
+      start = process.cpuUsage();
+    }, 50);
   },
   delete: (name: string) => catalog.delete(name),
   /** Writes only if the number of the name's group is in the range. */
