@@ -1,6 +1,6 @@
 /**
- * The steps of `deno task verify`. Except for `soak`, each one must finish within
- * 20 minutes on two cores; split a step that outgrows this.
+ * The steps of `deno task verify`. Split a step that outgrows 20 minutes on two
+ * cores, unless only a whole run can check it, as with coverage marks.
  *
  * @module
  */
