@@ -3,6 +3,7 @@ import { it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { connect } from "../../../src/rpc/client.ts";
 import { bundleWorker } from "../../support/e2e/bundle_worker.ts";
+import { scaled } from "../../support/effort.ts";
 import { assertMentions } from "../../support/messages.ts";
 import type { NewCounter } from "./crowd_worker.ts";
 import { Workerd } from "./workerd.ts";
@@ -11,11 +12,14 @@ const script = await bundleWorker(
   new URL("./crowd_worker.ts", import.meta.url),
 );
 
-it("serves 3,000 queries beside 4,000 live queries", async () => {
+it("serves a crowd of queries beside live queries", async () => {
   await using edge = new Workerd(script);
-  assertEquals(await edge.json("/crowd"), [0, 1]);
+  // The whole crowd needs more CPU time than parallel tests may leave it.
+  const crowd = { liveCount: scaled(4_000), queryCount: scaled(3_000) };
+  assertEquals(await edge.json("/crowd", crowd), [0, 1]);
   const peak = await edge.json("/peak");
-  assert(peak < 1_000, `${peak} timers`);
+  // The live queries open a hundred at a time.
+  assert(peak < 200, `${peak} timers`);
 });
 
 it("sets no platform timer per stream or call of remote clients", async () => {

@@ -12,6 +12,11 @@ interface Env {
   };
 }
 
+interface Crowd {
+  readonly liveCount: number;
+  readonly queryCount: number;
+}
+
 const newCounter = defineMachine({
   state: { total: 0 },
   commands: { increment: { run: (state) => ++state.total } },
@@ -45,11 +50,11 @@ export class Member extends group.Member {
   }
 
   /**
-   * Returns the distinct results of 3,000 queries beside 4,000 live ones. The
-   * clients run here, to save sockets. They share a timer, so that only the
-   * member's timers count toward the limit.
+   * Returns the distinct results of queries beside live ones. The clients run
+   * here, to save sockets. They share a timer, so that only the member's timers
+   * count toward the limit.
    */
-  async crowd(): Promise<number[]> {
+  async crowd({ liveCount, queryCount }: Crowd): Promise<number[]> {
     const clock = hostClock(systemClock(), console.error);
     const newClient = (caller: number) =>
       createHttpClient({
@@ -60,14 +65,14 @@ export class Member extends group.Member {
         fetch: (url, init) => this.fetch(new Request(url, init)),
       });
     const readers = [];
-    for (let at = 0; at < 4_000; at++) {
+    for (let at = 0; at < liveCount; at++) {
       const reader = newClient(at).live.total()[Symbol.asyncIterator]();
       readers.push({ reader, first: reader.next() });
       if (at % 100 === 99) await Promise.all(readers.map((one) => one.first));
     }
     const totals = await Promise.all(
       Array.from(
-        { length: 3_000 },
+        { length: queryCount },
         (_, at) =>
           newClient(at).queries.total(undefined, { timeoutMs: 60_000 }),
       ),
@@ -99,7 +104,7 @@ export default {
       case "/peak":
         return Response.json(peak);
       case "/crowd":
-        return Response.json(await object.crowd());
+        return Response.json(await object.crowd(await request.json()));
       case "/starve":
         return Response.json(await object.starve());
       case "/increment":
