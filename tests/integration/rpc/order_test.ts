@@ -303,6 +303,31 @@ describe("The commands of a request that has failed", () => {
     DEFAULTS,
   );
 
+  test("are not overtaken while only some are retried", async (world) => {
+    let hasFailed = false;
+    const rpc = rpcApp(world.member, {
+      ...OPTIONS,
+      authorize({ input }) {
+        if (input !== 4 || hasFailed) {
+          return Number(input) % 2 ? "ada" : "clerk";
+        }
+        hasFailed = true;
+        throw new RaftError("stopped", "Down");
+      },
+    });
+    world.apps[0] = new Hono().route("/rpc", rpc);
+    let delays: number[] = [];
+    const { add } = world.sharing({
+      fetch: (url, init) =>
+        sleep(delays.shift() ?? 1).then(() => world.fetch(url, init)),
+    }, URLS.slice(0, 1)).commands;
+    await add(0);
+    // In order: the first request, its successor, the retry of 4, the resend of 7.
+    delays = [10, 200, 1, 400];
+    const calls = [add(3), add(4), add(7), sleep(3).then(() => add(9))];
+    assertEquals(await Promise.all(calls), [3, 7, 14, 23]);
+  }, DEFAULTS);
+
   test("stay together if only another identity's have run", async (world) => {
     let attempt = 0;
     const { member } = world;
