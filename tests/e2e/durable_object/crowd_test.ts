@@ -12,14 +12,14 @@ const script = await bundleWorker(
   new URL("./crowd_worker.ts", import.meta.url),
 );
 
-it("serves a crowd of queries beside live queries", async () => {
+it("needs few timers for many concurrent queries and live queries", async () => {
   await using edge = new Workerd(script);
-  // The whole crowd needs more CPU time than parallel tests may leave it.
+  // At full size, the calls time out if other tests compete for the CPU.
   const crowd = { liveCount: scaled(4_000), queryCount: scaled(3_000) };
   assertEquals(await edge.json("/crowd", crowd), [0, 1]);
   const peak = await edge.json("/peak");
-  // The live queries open a hundred at a time.
-  assert(peak < 200, `${peak} timers`);
+  // Ten clients connect at a time, and each briefly holds a timer.
+  assert(peak < 30, `${peak} timers`);
 });
 
 it("sets no platform timer per stream or call of remote clients", async () => {

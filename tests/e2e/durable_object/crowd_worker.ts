@@ -50,9 +50,9 @@ export class Member extends group.Member {
   }
 
   /**
-   * Returns the distinct results of queries beside live ones. The clients run
-   * here, to save sockets. They share a timer, so that only the member's timers
-   * count toward the limit.
+   * Opens the live queries, runs the one-off queries concurrently, and returns the
+   * distinct totals that they saw. The clients run inside the object, so they need
+   * no sockets, and share one timer for their timeouts.
    */
   async crowd({ liveCount, queryCount }: Crowd): Promise<number[]> {
     const clock = hostClock(systemClock(), console.error);
@@ -68,7 +68,7 @@ export class Member extends group.Member {
     for (let at = 0; at < liveCount; at++) {
       const reader = newClient(at).live.total()[Symbol.asyncIterator]();
       readers.push({ reader, first: reader.next() });
-      if (at % 100 === 99) await Promise.all(readers.map((one) => one.first));
+      if (at % 10 === 9) await Promise.all(readers.map((one) => one.first));
     }
     const totals = await Promise.all(
       Array.from(
