@@ -25,13 +25,17 @@ import { bindMethods, type Methods } from "../host/defined/named_calls.ts";
 import type { Wait } from "../host/calls/pending_call.ts";
 import { refusedByLeader } from "../host/writes/proposal_errors.ts";
 import type { Committed, ReadOptions, WaitOptions } from "../host/options.ts";
-import type { RpcOperation } from "../rpc/calls.ts";
+import type { RpcOperation } from "../rpc/server/calls.ts";
 import {
   type RemoteCommandOptions,
   SessionSource,
   toCommand,
-} from "../rpc/client_calls.ts";
-import { type Attempt, type CallKind, Failover } from "../rpc/failover.ts";
+} from "../rpc/client/client_calls.ts";
+import {
+  type Attempt,
+  type CallKind,
+  Failover,
+} from "../rpc/client/failover.ts";
 import type { Clock } from "../util/clock.ts";
 import { isObject } from "../util/is_object.ts";
 import { decodeAnswer } from "./encoding.ts";

@@ -14,8 +14,8 @@ import {
   toErrorData,
 } from "../contracts/errors.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
-import { type Call, runCall } from "../rpc/calls.ts";
-import type { Answer } from "../rpc/failover.ts";
+import { type Call, runCall } from "../rpc/server/calls.ts";
+import type { Answer } from "../rpc/client/failover.ts";
 import { isInstance } from "../util/realm.ts";
 
 type SentError = ErrorData | Pick<Error, "message" | "name">;

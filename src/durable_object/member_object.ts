@@ -18,7 +18,7 @@ import {
 import type { AnyGroup } from "../host/raft_group.ts";
 import { GUARDED_BOOTSTRAP } from "../host/initial_members.ts";
 import { startCustomMember } from "../member/start_member.ts";
-import { asRetryable, type Call, isWrite } from "../rpc/calls.ts";
+import { asRetryable, type Call, isWrite } from "../rpc/server/calls.ts";
 import { type Clock, systemClock } from "../util/clock.ts";
 import { Log, toLogSink } from "../util/log.ts";
 import { SharedTimer } from "../util/shared_timer.ts";

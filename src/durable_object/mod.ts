@@ -33,7 +33,7 @@
  * @module
  */
 export type { DurableClient, DurableWriteOptions } from "./durable_client.ts";
-export type { RemoteCommandOptions } from "../rpc/client_calls.ts";
+export type { RemoteCommandOptions } from "../rpc/client/client_calls.ts";
 export type {
   DurableGroupOptions,
   DurableOptions,

@@ -35,18 +35,18 @@ import { type Context, Hono } from "hono";
 import { RaftError } from "../contracts/errors.ts";
 import type { DefinedGroup, GroupOf } from "../host/raft_group.ts";
 import type { RaftHost } from "../host/raft_host.ts";
-import { respondToError } from "./bodies.ts";
-import { NodeConnections } from "./node_connections.ts";
-import { describeRoutes } from "./openapi.ts";
+import { respondToError } from "./server/bodies.ts";
+import { NodeConnections } from "./server/node_connections.ts";
+import { describeRoutes } from "./server/openapi.ts";
 import { ROUTE } from "./protocol.ts";
-import type { NamedRpcOptions, RpcOptions } from "./call_authorizer.ts";
-import { RpcServer } from "./server.ts";
+import type { NamedRpcOptions, RpcOptions } from "./server/call_authorizer.ts";
+import { RpcServer } from "./server/server.ts";
 
 export type {
   NamedRpcOptions,
   RpcCall,
   RpcOptions,
-} from "./call_authorizer.ts";
+} from "./server/call_authorizer.ts";
 
 /**
  * A Hono app with untyped routes.

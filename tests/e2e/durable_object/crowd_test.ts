@@ -1,7 +1,7 @@
 /** workerd allows an object 10,000 timers, and throws at the next one. */
 import { it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { connect } from "../../../src/rpc/client.ts";
+import { connect } from "../../../src/rpc/client/mod.ts";
 import { bundleWorker } from "../../support/e2e/bundle_worker.ts";
 import { scaled } from "../../support/effort.ts";
 import { assertMentions } from "../../support/messages.ts";

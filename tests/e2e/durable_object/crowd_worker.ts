@@ -2,7 +2,7 @@
 import { defineMachine } from "../../../mod.ts";
 import { durableGroup } from "../../../src/durable_object/mod.ts";
 import { hostClock } from "../../../src/host/engine/host_clock.ts";
-import { createHttpClient } from "../../../src/rpc/http_client.ts";
+import { createHttpClient } from "../../../src/rpc/client/client.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
 import { systemClock } from "../../../src/util/clock.ts";
 

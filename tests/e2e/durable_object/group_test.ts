@@ -7,7 +7,7 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import type { GroupStatus } from "../../../mod.ts";
-import { connect } from "../../../src/rpc/client.ts";
+import { connect } from "../../../src/rpc/client/mod.ts";
 import { bundleWorker } from "../../support/e2e/bundle_worker.ts";
 import { scaled } from "../../support/effort.ts";
 import { sleep, until } from "../../support/waiting.ts";

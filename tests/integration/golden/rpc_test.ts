@@ -8,8 +8,8 @@ import type { ClientFor } from "@balsa/raft/client";
 import { rpcApp } from "@balsa/raft/rpc";
 import { startTestCluster } from "@balsa/raft/testing";
 import { decodeOwnCbor, encodeCbor } from "../../../src/codec/cbor.ts";
-import type { HttpContext } from "../../../src/rpc/http.ts";
-import { createHttpClient } from "../../../src/rpc/http_client.ts";
+import type { HttpContext } from "../../../src/rpc/client/http.ts";
+import { createHttpClient } from "../../../src/rpc/client/client.ts";
 import { systemClock } from "../../../src/util/clock.ts";
 import golden from "../../support/golden/rpc_v1.json" with { type: "json" };
 import goldenCbor from "../../support/golden/rpc_v1_cbor.json" with {

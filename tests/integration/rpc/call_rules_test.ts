@@ -3,7 +3,7 @@ import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import * as z from "zod";
 import { defineMachine, RaftError, Table } from "../../../mod.ts";
-import { connect, type ConnectOptions } from "../../../src/rpc/client.ts";
+import { connect, type ConnectOptions } from "../../../src/rpc/client/mod.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
 import { startTestCluster } from "../../../src/testing/mod.ts";
 import { assertMentions } from "../../support/messages.ts";

@@ -5,7 +5,7 @@ import { assertEquals } from "@std/assert";
 import { TestProcess } from "../../support/e2e/process.ts";
 import { withCounter } from "../../support/rpc/served.ts";
 
-const CLIENT = import.meta.resolve("../../../src/rpc/client.ts");
+const CLIENT = import.meta.resolve("../../../src/rpc/client/mod.ts");
 const IMPORT = `const { connect } = await import("${CLIENT}");`;
 /** The fakes never call back, and have the mark that test runners give them. */
 const FAKE = `

@@ -3,7 +3,7 @@ import { it } from "node:test";
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import * as z from "zod";
 import { defineMachine } from "../../../mod.ts";
-import { connect } from "../../../src/rpc/client.ts";
+import { connect } from "../../../src/rpc/client/mod.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
 import { startTestCluster } from "../../../src/testing/mod.ts";
 import { withVirtualTime } from "../../support/host/virtual_time.ts";

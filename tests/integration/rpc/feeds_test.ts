@@ -6,7 +6,10 @@ import { defineMachine } from "../../../mod.ts";
 import { limitTime } from "../../support/machines/define/support.ts";
 import { MAX_RESUMED_PER_TURN } from "../../../src/host/limits/turn_budget.ts";
 import type { GroupOptions } from "../../../src/host/options.ts";
-import { CHUNK_BYTES, MAX_CACHE_BYTES } from "../../../src/rpc/event_cache.ts";
+import {
+  CHUNK_BYTES,
+  MAX_CACHE_BYTES,
+} from "../../../src/rpc/server/event_cache.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
 import { PING_MS } from "../../../src/rpc/protocol.ts";
 import { joinBytes } from "../../../src/util/bytes.ts";

@@ -8,9 +8,12 @@ import * as z from "zod";
 import { defineMachine } from "../../../mod.ts";
 import { adminApp } from "../../../src/admin/mod.ts";
 import { TURN_MS } from "../../../src/host/limits/turn_budget.ts";
-import { MAX_HELD_BYTES, STALLED_MS } from "../../../src/rpc/large_bodies.ts";
+import {
+  MAX_HELD_BYTES,
+  STALLED_MS,
+} from "../../../src/rpc/server/large_bodies.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
-import { MAX_PIPELINED } from "../../../src/rpc/node_connections.ts";
+import { MAX_PIPELINED } from "../../../src/rpc/server/node_connections.ts";
 import { busiestTurn } from "../../support/host/turns.ts";
 import { memberAt, withWorld, type World } from "../../support/host/world.ts";
 import { present } from "../../support/present.ts";

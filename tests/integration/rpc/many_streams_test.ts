@@ -1,9 +1,9 @@
 /** Streams never hold more requests than their pool allows, and none waits silently. */
 import { describe } from "node:test";
 import { assertEquals, assertLessOrEqual } from "@std/assert";
-import type { HttpContext } from "../../../src/rpc/http.ts";
+import type { HttpContext } from "../../../src/rpc/client/http.ts";
 import { TIMEOUT_MS } from "../../../src/rpc/protocol.ts";
-import { StreamPool } from "../../../src/rpc/stream_pools.ts";
+import { StreamPool } from "../../../src/rpc/client/stream_pools.ts";
 import { drawFrom } from "../../support/random.ts";
 import { Consumer } from "../../support/rpc/inbox.ts";
 import {

@@ -4,7 +4,7 @@ import { it } from "node:test";
 import { isDeepStrictEqual } from "node:util";
 import { assertEquals } from "@std/assert";
 import { startCustomMember } from "../../../src/member/start_member.ts";
-import { createHttpClient } from "../../../src/rpc/http_client.ts";
+import { createHttpClient } from "../../../src/rpc/client/client.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
 import { MemoryNetwork, MemoryStorage } from "../../../src/testing/mod.ts";
 import { systemClock } from "../../../src/util/clock.ts";

@@ -6,7 +6,7 @@ import { defineMachine, field, HandlerError, Table } from "../../../mod.ts";
 import { decodeOwnCbor } from "../../../src/codec/cbor.ts";
 import { createDurableClient } from "../../../src/durable_object/durable_client.ts";
 import { serveCall } from "../../../src/durable_object/encoding.ts";
-import { connect } from "../../../src/rpc/client.ts";
+import { connect } from "../../../src/rpc/client/mod.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
 import { startTestCluster } from "../../../src/testing/mod.ts";
 import { SystemClock } from "../../../src/util/clock.ts";

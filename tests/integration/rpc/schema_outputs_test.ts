@@ -4,7 +4,7 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import * as z from "zod";
 import { defineMachine, field, HandlerError, Table } from "../../../mod.ts";
 import type { Schema } from "../../../src/contracts/state_machine.ts";
-import { connect } from "../../../src/rpc/client.ts";
+import { connect } from "../../../src/rpc/client/mod.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
 import { startTestCluster } from "../../../src/testing/mod.ts";
 import { withVirtualTime } from "../../support/host/virtual_time.ts";

@@ -5,7 +5,7 @@ import * as z from "zod";
 import { defineMachine, RaftError, RaftHost } from "../../../mod.ts";
 import { startCatalog } from "../../../src/catalog/mod.ts";
 import { MAX_INPUT_VALUES } from "../../../src/codec/value_size.ts";
-import { connect } from "../../../src/rpc/client.ts";
+import { connect } from "../../../src/rpc/client/mod.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
 import {
   MemoryNetwork,

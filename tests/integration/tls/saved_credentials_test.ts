@@ -12,7 +12,7 @@ import { createPrivateKey } from "node:crypto";
 import { after, before, describe, it } from "node:test";
 import { inspect } from "node:util";
 import { messageOf } from "../../../src/contracts/errors.ts";
-import { readHeaders } from "../../../src/rpc/http.ts";
+import { readHeaders } from "../../../src/rpc/client/http.ts";
 import { systemClock } from "../../../src/util/clock.ts";
 import { adminApp, type Tokens } from "../../../src/admin/mod.ts";
 import { CREDENTIAL_FILES } from "../../../src/cli/credential_files.ts";

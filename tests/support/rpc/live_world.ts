@@ -1,9 +1,9 @@
 /** Three members with live queries, on virtual time and without sockets. */
 import { it } from "node:test";
 import { startCustomMember } from "../../../src/member/start_member.ts";
-import type { ClientFor } from "../../../src/rpc/client.ts";
-import type { HttpContext } from "../../../src/rpc/http.ts";
-import { createHttpClient } from "../../../src/rpc/http_client.ts";
+import type { ClientFor } from "../../../src/rpc/client/mod.ts";
+import type { HttpContext } from "../../../src/rpc/client/http.ts";
+import { createHttpClient } from "../../../src/rpc/client/client.ts";
 import { rpcApp, type RpcCall } from "../../../src/rpc/mod.ts";
 import { MemoryNetwork, MemoryStorage } from "../../../src/testing/mod.ts";
 import { systemClock } from "../../../src/util/clock.ts";

@@ -10,7 +10,7 @@ import * as fc from "fast-check";
 import * as z from "zod";
 import { defineMachine, HandlerError, Table } from "../../../mod.ts";
 import { MAX_INPUT_VALUES } from "../../../src/codec/value_size.ts";
-import { MAX_KEYS } from "../../../src/rpc/bodies.ts";
+import { MAX_KEYS } from "../../../src/rpc/server/bodies.ts";
 import { plainData } from "../plain_data.ts";
 import { present } from "../present.ts";
 import { Random } from "../random.ts";

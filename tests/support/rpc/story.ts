@@ -1,5 +1,5 @@
 /** What the client must do on every runtime. It imports no server code. */
-import { connect } from "../../../src/rpc/client.ts";
+import { connect } from "../../../src/rpc/client/mod.ts";
 import type { newCounter } from "./machine.ts";
 
 export const EXPECTED = [1, 5, 3, "timeout", "items,0,count", 100_000, 1, 3];

@@ -9,8 +9,8 @@ import {
   connect,
   type ConnectOptions,
   RaftError,
-} from "../../../src/rpc/client.ts";
-import { createHttpClient } from "../../../src/rpc/http_client.ts";
+} from "../../../src/rpc/client/mod.ts";
+import { createHttpClient } from "../../../src/rpc/client/client.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";
 import { MemoryNetwork, MemoryStorage } from "../../../src/testing/mod.ts";
 import { systemClock } from "../../../src/util/clock.ts";

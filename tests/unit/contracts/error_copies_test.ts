@@ -20,8 +20,8 @@ import {
   encodeFailure,
 } from "../../../src/durable_object/encoding.ts";
 import { withOutcome } from "../../../src/host/writes/proposal_errors.ts";
-import { respondToError } from "../../../src/rpc/bodies.ts";
-import { parseBody, toFailure } from "../../../src/rpc/http.ts";
+import { respondToError } from "../../../src/rpc/server/bodies.ts";
+import { parseBody, toFailure } from "../../../src/rpc/client/http.ts";
 import { systemClock } from "../../../src/util/clock.ts";
 import { seededRandom } from "../../../src/util/random.ts";
 import { type Port, RpcChannel } from "../../../src/workers/rpc_channel.ts";

@@ -19,7 +19,7 @@ import { createDurableClient } from "../../../src/durable_object/durable_client.
 import { serveCall } from "../../../src/durable_object/encoding.ts";
 import { LocalGroup } from "../../../src/host/local_group.ts";
 import { startCustomMember } from "../../../src/member/start_member.ts";
-import type { Call } from "../../../src/rpc/calls.ts";
+import type { Call } from "../../../src/rpc/server/calls.ts";
 import { withVirtualGlobals } from "../../../src/testing/virtual_globals.ts";
 import { seededRandom } from "../../../src/util/random.ts";
 import { sleep } from "../../../src/util/timers.ts";

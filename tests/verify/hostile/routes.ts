@@ -5,7 +5,7 @@
  * @module
  */
 import { createConnection } from "node:net";
-import { connect } from "../../../src/rpc/client.ts";
+import { connect } from "../../../src/rpc/client/mod.ts";
 import { noop } from "../../../src/util/tasks.ts";
 import { bundleOf } from "../../../tools/programs.ts";
 import { freePorts } from "../../support/ports.ts";

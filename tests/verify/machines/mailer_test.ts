@@ -2,7 +2,7 @@
 import { after, before, describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { isRaftError, type Problem } from "../../../mod.ts";
-import { connect } from "../../../src/rpc/client.ts";
+import { connect } from "../../../src/rpc/client/mod.ts";
 import { bundleOf, executableOf } from "../../../tools/programs.ts";
 import { type Command, TestProcess } from "../../support/e2e/process.ts";
 import { commandFor } from "../../support/e2e/runtimes.ts";

@@ -1,7 +1,7 @@
 /** Three supervised processes of `endless_member.ts`. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { isRaftError, type Problem } from "../../../mod.ts";
-import { connect } from "../../../src/rpc/client.ts";
+import { connect } from "../../../src/rpc/client/mod.ts";
 import { bundleOf } from "../../../tools/programs.ts";
 import { ProcessCluster } from "../../support/e2e/cluster.ts";
 import { type Command, TestProcess } from "../../support/e2e/process.ts";

@@ -5,7 +5,7 @@
  * @module
  */
 import { AsyncLocalStorage } from "node:async_hooks";
-import { connect } from "../../../src/rpc/client.ts";
+import { connect } from "../../../src/rpc/client/mod.ts";
 import { CBOR_TYPE, MAX_JSON_BYTES, ROUTE } from "../../../src/rpc/protocol.ts";
 import { present } from "../../support/present.ts";
 import { startHttp2Proxy } from "../../support/rpc/http2_proxy.ts";

@@ -5,7 +5,7 @@
  * @module
  */
 import { readFileSync, writeFileSync } from "node:fs";
-import { connect } from "../../../src/rpc/client.ts";
+import { connect } from "../../../src/rpc/client/mod.ts";
 import { CA } from "../../support/certificates.ts";
 import { ProcessCluster } from "../../support/e2e/cluster.ts";
 import { type Command, TestProcess } from "../../support/e2e/process.ts";

@@ -7,7 +7,7 @@ import { it } from "node:test";
 import { pathToFileURL } from "node:url";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import * as z from "zod";
-import type { ClientFor } from "../../../src/rpc/client.ts";
+import type { ClientFor } from "../../../src/rpc/client/mod.ts";
 import type { RpcOptions } from "../../../src/rpc/mod.ts";
 import { MemoryNetwork, MemoryStorage } from "../../../src/testing/mod.ts";
 import { scaled } from "../../support/effort.ts";
@@ -32,12 +32,12 @@ async function load(root: string) {
   return {
     ...await from("mod.ts"),
     ...await from("src/member/start_member.ts"),
-    ...await from("src/rpc/http_client.ts"),
+    ...await from("src/rpc/client/client.ts"),
     ...await from("src/rpc/mod.ts"),
   } as
     & typeof import("../../../mod.ts")
     & typeof import("../../../src/member/start_member.ts")
-    & typeof import("../../../src/rpc/http_client.ts")
+    & typeof import("../../../src/rpc/client/client.ts")
     & typeof import("../../../src/rpc/mod.ts");
 }
 

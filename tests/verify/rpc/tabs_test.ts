@@ -31,7 +31,7 @@ interface Tabs {
 
 async function withTabs(setUp: string, use: (it: Tabs) => Promise<void>) {
   const script = execFileSync(Deno.execPath(), [
-    ...["bundle", "--quiet", "--platform=browser", "src/rpc/client.ts"],
+    ...["bundle", "--quiet", "--platform=browser", "src/rpc/client/mod.ts"],
   ], { encoding: "utf8" });
   const cluster = await startTestCluster(newInbox, { size: 1 });
   const rpc = rpcApp(cluster.member(1), {

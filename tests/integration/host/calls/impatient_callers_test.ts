@@ -6,9 +6,9 @@ import { createDurableClient } from "../../../../src/durable_object/durable_clie
 import { serveCall } from "../../../../src/durable_object/encoding.ts";
 import type { WaitOptions } from "../../../../src/host/options.ts";
 import { defineMachine } from "../../../../src/machines/define/define_machine.ts";
-import type { Call } from "../../../../src/rpc/calls.ts";
-import type { ClientFor } from "../../../../src/rpc/client.ts";
-import { createHttpClient } from "../../../../src/rpc/http_client.ts";
+import type { Call } from "../../../../src/rpc/server/calls.ts";
+import type { ClientFor } from "../../../../src/rpc/client/mod.ts";
+import { createHttpClient } from "../../../../src/rpc/client/client.ts";
 import { rpcApp } from "../../../../src/rpc/mod.ts";
 import { Journal } from "../../../support/host/machines.ts";
 import {

@@ -4,7 +4,7 @@ import { decodeOwnCbor } from "../../../../src/codec/cbor.ts";
 import { createDurableClient } from "../../../../src/durable_object/durable_client.ts";
 import { serveCall } from "../../../../src/durable_object/encoding.ts";
 import { defineMachine } from "../../../../src/machines/define/define_machine.ts";
-import type { Call } from "../../../../src/rpc/calls.ts";
+import type { Call } from "../../../../src/rpc/server/calls.ts";
 import { Journal } from "../../../support/host/machines.ts";
 import {
   assertSheds,

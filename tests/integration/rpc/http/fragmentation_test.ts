@@ -2,7 +2,7 @@
 import { Buffer } from "node:buffer";
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
-import { connect } from "../../../../src/rpc/client.ts";
+import { connect } from "../../../../src/rpc/client/mod.ts";
 import { rpcApp } from "../../../../src/rpc/mod.ts";
 import { MAX_JSON_BYTES } from "../../../../src/rpc/protocol.ts";
 import { startTestCluster } from "../../../../src/testing/mod.ts";

@@ -2,11 +2,11 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { describe } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { LocalGroup } from "../../../../src/host/local_group.ts";
-import { MAX_READERS } from "../../../../src/rpc/feeds.ts";
+import { MAX_READERS } from "../../../../src/rpc/server/feeds.ts";
 import {
   LargeBodies,
   MAX_HELD_BYTES,
-} from "../../../../src/rpc/large_bodies.ts";
+} from "../../../../src/rpc/server/large_bodies.ts";
 import { PING_MS } from "../../../../src/rpc/protocol.ts";
 import { systemClock } from "../../../../src/util/clock.ts";
 import { present } from "../../../support/present.ts";

@@ -291,7 +291,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "the commands of an idle client are all authorized twice",
     tests: ["tests/integration/rpc/busy_authorize_test.ts"],
     patches: [{
-      file: "src/rpc/call_authorizer.ts",
+      file: "src/rpc/server/call_authorizer.ts",
       find: `if (once === "prepare") {`,
       replace: `if (once === null) {`,
     }],

@@ -10,9 +10,9 @@
  */
 import type { MemberId } from "../../../../src/core/types.ts";
 import type { AnyGroup } from "../../../../src/host/raft_group.ts";
-import type { FeedPipe } from "../../../../src/rpc/feeds.ts";
+import type { FeedPipe } from "../../../../src/rpc/server/feeds.ts";
 import { CBOR_TYPE } from "../../../../src/rpc/protocol.ts";
-import { RpcServer } from "../../../../src/rpc/server.ts";
+import { RpcServer } from "../../../../src/rpc/server/server.ts";
 import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import type { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import type { VirtualTime } from "../../../../src/simulator/base/virtual_time.ts";

@@ -11,7 +11,7 @@ import type {
   Reply,
 } from "../../../../src/contracts/named_calls.ts";
 import type { LogIndex, MemberId } from "../../../../src/core/types.ts";
-import { createHttpClient } from "../../../../src/rpc/http_client.ts";
+import { createHttpClient } from "../../../../src/rpc/client/client.ts";
 import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import { fail } from "../../../../src/simulator/base/violation.ts";

@@ -7,7 +7,7 @@ import {
   defineMachine,
   Table,
 } from "../../../../../mod.ts";
-import { connect } from "../../../../../src/rpc/client.ts";
+import { connect } from "../../../../../src/rpc/client/mod.ts";
 import { rpcApp } from "../../../../../src/rpc/mod.ts";
 import { startTestCluster } from "../../../../../src/testing/mod.ts";
 import { newBlog } from "../../../../support/machines/define/blog.ts";

@@ -4,7 +4,7 @@ import { describe, it } from "node:test";
 import * as fc from "fast-check";
 import * as z from "zod";
 import { defineMachine, Table } from "../../../../../mod.ts";
-import { connect } from "../../../../../src/rpc/client.ts";
+import { connect } from "../../../../../src/rpc/client/mod.ts";
 import { rpcApp } from "../../../../../src/rpc/mod.ts";
 import { startTestCluster } from "../../../../../src/testing/mod.ts";
 import {

@@ -6,9 +6,9 @@
  */
 import { isRaftError } from "../../../../../src/contracts/errors.ts";
 import type { LocalHost } from "../../../../../src/host/local_host.ts";
-import type { ClientFor } from "../../../../../src/rpc/client.ts";
-import { createHttpClient } from "../../../../../src/rpc/http_client.ts";
-import { RpcServer } from "../../../../../src/rpc/server.ts";
+import type { ClientFor } from "../../../../../src/rpc/client/mod.ts";
+import { createHttpClient } from "../../../../../src/rpc/client/client.ts";
+import { RpcServer } from "../../../../../src/rpc/server/server.ts";
 import type { SimRandom } from "../../../../../src/simulator/base/prng.ts";
 import { fail } from "../../../../../src/simulator/base/violation.ts";
 import {

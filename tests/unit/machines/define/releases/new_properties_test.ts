@@ -8,7 +8,7 @@ import {
   findDroppedProperty,
   listDropped,
 } from "../../../../../src/machines/define/state/dropped_properties.ts";
-import { connect } from "../../../../../src/rpc/client.ts";
+import { connect } from "../../../../../src/rpc/client/mod.ts";
 import { rpcApp } from "../../../../../src/rpc/mod.ts";
 import { startTestCluster } from "../../../../../src/testing/mod.ts";
 import { seededRandom } from "../../../../../src/util/random.ts";

@@ -1,0 +1,198 @@
+/**
+ * Turns the methods of a client into queued calls.
+ *
+ * @module
+ */
+import * as z from "zod/mini";
+import { abortSignal, checkOptions } from "../../codec/options.ts";
+import {
+  type NamedCall,
+  type Reply,
+  unwrapReply,
+} from "../../contracts/named_calls.ts";
+import { EVENT_OPTIONS, READ_OPTIONS } from "../../host/calls/call_options.ts";
+import type {
+  LiveMethods,
+  LiveOptions,
+  Methods,
+} from "../../host/defined/named_calls.ts";
+import type {
+  FeedItem,
+  ReadOptions,
+  WatchOptions,
+} from "../../host/options.ts";
+import { reiterable, unlessAborted } from "../../util/aborts.ts";
+import { captureContext } from "../../util/async_context.ts";
+import { encodeCommand, encodeQuery } from "./call_encoding.ts";
+import { CallQueue } from "./call_queue.ts";
+import {
+  type RemoteCommandOptions,
+  SessionSource,
+  toCommand,
+} from "./client_calls.ts";
+import { Failover } from "./failover.ts";
+import { HeaderOrder } from "./header_order.ts";
+import { type HttpContext, readHeaders } from "./http.ts";
+import { follow } from "./feed.ts";
+import { LiveClient } from "./live.ts";
+import { OldMembers } from "./old_members.ts";
+import { isBuiltInName, TIMEOUT_MS } from "../protocol.ts";
+import type { RequestContext } from "./shared_request.ts";
+
+/**
+ * A connection to a service. If a member fails, calls fail over to another one
+ * until their deadline (`timeoutMs`). They reject like a member's calls, or
+ * with `forbidden` or `unreachable`.
+ */
+export interface Client<C, Q, E> {
+  /**
+   * A method for each command. A call takes effect at most once, and calls with
+   * equal headers take effect in the order in which they were made.
+   */
+  readonly commands: Methods<C, RemoteCommandOptions>;
+  /** A method for each query. By default, the read is linearizable. */
+  readonly queries: Methods<Q, Omit<ReadOptions, "forward" | "minIndex">>;
+  /**
+   * A method for each query, which follows its result:
+   * `for await (const page of client.live.inbox(input, { signal }))`.
+   *
+   * It yields a linearizable result, and then each different one. Results never go
+   * back in time, even across a failover, but skip the states that a busy consumer
+   * or a hidden tab has missed. Queries with equal headers share one connection.
+   *
+   * The iteration ends without an error if the signal aborts. Otherwise, it throws
+   * the first error of `queries`, including `forbidden` at a renewal, and
+   * `unreachable`, `noLeader` or `timeout` after 10 s in which no member could serve
+   * it. It throws `overloaded` if the process has so many streams that it gets no turn
+   * for 10 s. After a `retryable` error, you can iterate again.
+   */
+  readonly live: LiveMethods<Q, Pick<LiveOptions, "signal">>;
+  /**
+   * Yields the events after the cursor `after`, or only new ones by default.
+   * Once connected, it outlasts any outage, and resumes without gap or duplicate.
+   *
+   * @throws {RaftError} `compacted` if the members no longer have the next event,
+   * `forbidden`, or the error of a live query if the first connection fails.
+   */
+  watch(options?: WatchOptions): AsyncIterable<FeedItem<E>>;
+}
+
+const { forward: _, minIndex: __, ...QUERY_OPTIONS } = READ_OPTIONS;
+const WATCH_OPTIONS = { after: z.string(), signal: abortSignal() };
+/** A signal may have spent most of its time before its first call. */
+const MIN_PATIENCE_MS = 1_000;
+
+export function createHttpClient<C, Q, E>(http: HttpContext): Client<C, Q, E> {
+  const failover = new Failover(http.addresses, http.clock);
+  const sessions = new SessionSource(http.clock);
+  const oldMembers = new OldMembers(http.clock);
+  const createCaller = (type: RequestContext["type"]) => {
+    const queue = new CallQueue({ type, http, failover, oldMembers, sessions });
+    const order = type === "command" && typeof http.headers === "function"
+      ? new HeaderOrder(http.clock)
+      : undefined;
+    const firstUses = new WeakMap<AbortSignal, number>();
+    const caller = {
+      type,
+      http,
+      queue,
+      order,
+      firstUses,
+      patienceMs: Infinity,
+    };
+    return (call: NamedCall, options: ReadOptions) =>
+      enqueue(caller, call, options);
+  };
+  const command = createCaller("command");
+  const query = createCaller("query");
+  const live = new LiveClient({ ...http, oldMembers });
+  return {
+    commands: proxyMethods(async (call, options: RemoteCommandOptions = {}) =>
+      unwrapReply(await command(toCommand(call, options), options))
+    ),
+    queries: proxyMethods(async (call, options: ReadOptions = {}) => {
+      checkOptions("Cannot read", options, QUERY_OPTIONS);
+      return unwrapReply(await query(call, options));
+    }),
+    live: proxyMethods((call, options: LiveOptions = {}) => {
+      checkOptions(`Cannot call ${call.name}`, options, EVENT_OPTIONS);
+      const sent = encodeQuery(call);
+      return reiterable((signal) => live.follow(sent, signal), options.signal);
+    }) as never,
+    watch(options = {}) {
+      checkOptions("Cannot watch", options, WATCH_OPTIONS);
+      const { after, signal } = options;
+      return reiterable((ended) => follow<E>(http, after, ended), signal);
+    },
+  };
+}
+
+interface Caller extends Pick<RequestContext, "http" | "type"> {
+  readonly queue: CallQueue;
+  readonly order: HeaderOrder | undefined;
+  readonly firstUses: WeakMap<AbortSignal, number>;
+  /**
+   * How long after its first use the last signal has timed out, unless a call has
+   * waited much longer since. `AbortSignal.timeout` does not reveal its time.
+   */
+  patienceMs: number;
+}
+
+async function enqueue(
+  caller: Caller,
+  call: NamedCall,
+  { consistency, signal, timeoutMs = TIMEOUT_MS }: ReadOptions,
+): Promise<Reply> {
+  const { firstUses, http, order, queue, type } = caller;
+  const isCommand = type === "command";
+  const now = http.clock.now();
+  const patienceMs = signal ? caller.patienceMs : Infinity;
+  const since = (signal && firstUses.get(signal)) ?? now;
+  const { length, sent } = isCommand ? encodeCommand(call) : encodeQuery(call);
+  signal?.throwIfAborted();
+  // A `headers` function must run here, in the caller's asynchronous context.
+  const reading = readHeaders(http, signal, timeoutMs).then((headers) => (
+    { headers, headersKey: JSON.stringify(headers) }
+  ));
+  const { headers, headersKey } =
+    await (order?.wait(sent, reading, timeoutMs, signal) ?? reading);
+  const replied = new Promise<Reply>((resolve, reject) =>
+    queue.add({
+      sent,
+      length,
+      headers,
+      consistency,
+      deadline: now + timeoutMs,
+      abortsAt: since + patienceMs,
+      timeoutMs: Math.min(timeoutMs, patienceMs),
+      signal,
+      shareKey: isCommand
+        ? headersKey
+        : `${timeoutMs} ${consistency} ${headersKey}`,
+      headersKey,
+      runAsCaller: captureContext(),
+      resolve,
+      reject,
+    })
+  );
+  if (!signal) return await replied;
+  firstUses.set(signal, since);
+  return await unlessAborted(replied, signal).finally(() => {
+    const endedAt = http.clock.now();
+    if (signal.reason?.name === "TimeoutError") {
+      caller.patienceMs = Math.max(endedAt - since, MIN_PATIENCE_MS);
+    } else if (endedAt - now > 2 * patienceMs) caller.patienceMs = Infinity;
+  });
+}
+
+/** The client knows the names only as types, so almost any name is a method. */
+function proxyMethods<Call, Options>(
+  send: (call: NamedCall, options?: Options) => unknown,
+): Methods<Call, Options> {
+  return new Proxy({} as Methods<Call, Options>, {
+    get: (target, name) =>
+      typeof name === "symbol" || isBuiltInName(name)
+        ? Reflect.get(target, name)
+        : (input: unknown, options?: Options) => send({ name, input }, options),
+  });
+}

@@ -1,0 +1,152 @@
+/**
+ * Receives server-sent events, for the feed and for live queries.
+ *
+ * @module
+ */
+import { createParser, type EventSourceMessage } from "eventsource-parser";
+import { isRaftError, type RaftError } from "../../contracts/errors.ts";
+import { joinSignals } from "../../util/aborts.ts";
+import { isLocalError, LocalError } from "../../util/fetch_errors.ts";
+import { noop } from "../../util/tasks.ts";
+import { within } from "../../util/timers.ts";
+import {
+  type Attempt,
+  Failover,
+  type Failure,
+  unreachable,
+} from "./failover.ts";
+import {
+  type HeaderRecord,
+  type HttpContext,
+  parseBody,
+  request,
+  toFailure,
+} from "./http.ts";
+import type { SendBody } from "./old_members.ts";
+import { PING_MS, ROUTE } from "../protocol.ts";
+import type { Turn } from "./stream_slots.ts";
+
+/** The messages of one connection, and why it has ended. */
+type StreamConnection = AsyncGenerator<EventSourceMessage, Failure | undefined>;
+
+export interface StreamRequest {
+  /** A query string. */
+  readonly search?: string;
+  /** Sends the request with a body. Without it, the request is a GET. */
+  readonly post?: (
+    address: string,
+    send: SendBody,
+  ) => Promise<Response | RaftError>;
+  readonly headers: () => Promise<HeaderRecord>;
+  /** When the first message must have arrived. */
+  readonly deadline: number;
+  /** Ends the stream without an error. */
+  readonly signal: AbortSignal;
+  readonly turn: Turn;
+}
+
+/** Any member can serve a stream, so clients begin with a random one. */
+export function createStreamFailover(
+  { addresses, clock }: HttpContext,
+): Failover {
+  const first = Math.floor(clock.random() * addresses.length);
+  const rotated = [...addresses.slice(first), ...addresses.slice(0, first)];
+  return new Failover(rotated, clock);
+}
+
+/**
+ * Yields the messages of the first member that responds. Throws if that
+ * member's stream fails.
+ */
+export async function* openStream(
+  context: HttpContext,
+  failover: Failover,
+  stream: StreamRequest,
+): AsyncIterable<EventSourceMessage> {
+  const { deadline, signal, turn } = stream;
+  const send = async (attempt: Attempt) => {
+    const connection = listen(context, attempt, stream);
+    const next = await connection.next();
+    if (!next.done) return { value: { connection, first: next } };
+    return next.value ?? Promise.reject("the connection has ended");
+  };
+  let connection: StreamConnection | undefined;
+  turn.isBusy = true;
+  try {
+    const opened = await failover.run({ kind: "read", deadline, signal, send });
+    connection = opened.connection;
+    let next: Awaited<ReturnType<StreamConnection["next"]>> = opened.first;
+    for (; !next.done; next = await connection.next()) {
+      if (signal.aborted) return;
+      yield next.value;
+    }
+    if (next.value !== undefined) throw next.value.error;
+  } catch (error) {
+    if (!signal.aborted) throw error;
+  } finally {
+    await connection?.return(undefined);
+  }
+}
+
+/** Ends with a failure if the member falls silent. */
+async function* listen(
+  context: HttpContext,
+  { address, signal: superseded }: Attempt,
+  { headers, post, search = "", signal: ended, turn }: StreamRequest,
+): StreamConnection {
+  const closing = new AbortController();
+  const { release, signal } = joinSignals(closing.signal, superseded, ended);
+  const withTimeout = <T>(work: Promise<T>) =>
+    within(work, 2.5 * PING_MS, { clock: context.clock, signal });
+  let reader: ReadableStreamDefaultReader<Uint8Array> | undefined;
+  const cancel = () => reader?.cancel().catch(noop);
+  // Clean up on abort: the generator of an attempt that has lost the race is
+  // never resumed, so its `finally` does not run.
+  signal.addEventListener("abort", () => {
+    cancel();
+    release();
+  });
+  try {
+    const given = await headers();
+    if (turn.admit) await turn.admit(signal);
+    signal.throwIfAborted();
+    const url = address + ROUTE + search;
+    const { fetch = context.fetch } = turn;
+    const send = (body?: string | Uint8Array) =>
+      request({ fetch }, url, given, signal, body);
+    const response = await withTimeout(post?.(address, send) ?? send());
+    if (isRaftError(response)) return { error: response };
+    const type = response.headers.get("content-type");
+    const isStream = type?.startsWith("text/event-stream");
+    const fail = (text: string) =>
+      toFailure(context, address, response, parseBody(text), isStream);
+    if (!isStream || response.body === null) {
+      return fail(await withTimeout(response.text()));
+    }
+    // Some polyfills of `fetch` have no `body`, or one that is no web stream.
+    reader = response.body?.getReader?.();
+    if (reader === undefined) {
+      throw new LocalError(
+        "Cannot open a stream: `fetch` cannot stream a body",
+      );
+    }
+    const messages: EventSourceMessage[] = [];
+    const parser = createParser({ onEvent: (event) => messages.push(event) });
+    const decoder = new TextDecoder();
+    for (;;) {
+      const { done, value } = await withTimeout(reader.read());
+      if (done) return;
+      parser.feed(decoder.decode(value, { stream: true }));
+      turn.isBusy = messages.length === 0;
+      for (const message of messages.splice(0)) {
+        if (message.event === "failure") return fail(message.data);
+        yield message;
+      }
+    }
+  } catch (cause) {
+    return { error: isLocalError(cause) ? cause : unreachable(address, cause) };
+  } finally {
+    cancel();
+    closing.abort();
+  }
+}

@@ -1,0 +1,208 @@
+/**
+ * Keeps streams from using up the connections that calls need. If there are too
+ * many streams, they take turns. They resume where they have ended, so nothing is
+ * lost.
+ *
+ * Over HTTP/1.1, a browser opens six connections to a server for all its tabs, so
+ * a hidden tab holds no stream. For the other runtimes, see `stream_pools.ts`.
+ *
+ * @module
+ */
+import { RaftError } from "../../contracts/errors.ts";
+import { joinSignals, untilAborted } from "../../util/aborts.ts";
+import { sleep, within } from "../../util/timers.ts";
+import type { HttpContext } from "./http.ts";
+import { TIMEOUT_MS } from "../protocol.ts";
+import { StreamPool } from "./stream_pools.ts";
+
+/** The permission to hold one stream. */
+export interface Turn {
+  /** Aborts when the turn is over. */
+  readonly signal: AbortSignal;
+  /** True while ending the turn would waste a connection or a download. */
+  isBusy: boolean;
+  /** Waits for a pool slot, and holds it until `attempt` aborts. */
+  admit?: (attempt: AbortSignal) => Promise<unknown>;
+  /** Replaces the client's `fetch` for the requests of this turn. */
+  fetch?: HttpContext["fetch"];
+  end(): void;
+}
+
+/** The Web Locks API, which needs HTTPS or localhost. */
+interface Locks {
+  request(
+    name: string,
+    options: { signal: AbortSignal },
+    hold: () => unknown,
+  ): Promise<unknown>;
+  query(): Promise<{ pending: { name: string }[] }>;
+}
+
+interface BrowserPage {
+  readonly document?: EventTarget & { readonly visibilityState: string };
+  readonly navigator: { readonly locks: Locks };
+}
+
+/** A browser opens six connections to a server, so this leaves two for calls. */
+const MAX_STREAMS = 4;
+const TURN_MS = 1_000;
+/**
+ * After this many times `TURN_MS`, even a busy turn ends. That is long enough
+ * for a connection attempt to fail.
+ */
+const MAX_BUSY_TURNS = 15;
+
+const page = globalThis as unknown as BrowserPage;
+
+export function isBrowserPage(): boolean {
+  return page.document !== undefined;
+}
+
+function isHidden(): boolean {
+  return page.document?.visibilityState === "hidden";
+}
+
+/** Also resolves when the signal aborts. */
+export async function untilVisible(signal: AbortSignal): Promise<void> {
+  if (isHidden()) await untilAborted(startTurn(signal).signal);
+}
+
+/**
+ * Waits for a free connection, or until the signal aborts.
+ *
+ * @throws {RaftError} `overloaded` if a pool has had no slot for `timeoutMs`.
+ */
+export async function takeTurn(
+  http: HttpContext,
+  ended: AbortSignal,
+  timeoutMs: number = TIMEOUT_MS,
+): Promise<Turn> {
+  const turn = startTurn(ended);
+  if (isBrowserPage()) {
+    const { signal } = turn;
+    const name = `balsa ${new URL(`${http.addresses[0]}`).origin} `;
+    const hasWaiters = await holdLock(name, signal).catch(() =>
+      announce(name, signal)
+    );
+    endWhenDue(http, turn, signal, hasWaiters);
+    return turn;
+  }
+  try {
+    await holdSlots(http, turn, timeoutMs);
+  } catch (error) {
+    turn.end();
+    if (!ended.aborted) throw error;
+  }
+  return turn;
+}
+
+/** Holds a slot in each pool until the turn ends, or turns out to need none. */
+async function holdSlots(http: HttpContext, turn: Turn, timeoutMs: number) {
+  const { clock, fetch } = http;
+  const pools = http.findPools?.() ?? [];
+  const [first] = pools;
+  if (first === undefined) return;
+  const { init, remedy, size } = first.options;
+  const unneeded = new AbortController();
+  const { signal } = joinSignals(turn.signal, unneeded.signal);
+  const hold = async (held: AbortSignal) => {
+    for (const pool of pools) await pool.hold(held);
+  };
+  await within(hold(signal), timeoutMs, { clock, signal }, () =>
+    new RaftError(
+      "overloaded",
+      `Cannot open a stream: too many live queries and feeds are waiting for the ${size} streams that this process can hold without blocking its calls; ${remedy}`,
+    ));
+  turn.fetch = (url, given) =>
+    Promise.resolve(fetch(url, { ...given, ...init })).then((response) => {
+      if (response.ok && !first.isUsedBy(response)) unneeded.abort();
+      return response;
+    });
+  // A pool for streams alone has no waiters, and no calls to protect.
+  if (init !== undefined) return;
+  // While a member is silent, the failover sends requests to other members too.
+  // Each extra request borrows another slot until the turn's own slot is free.
+  const own = new StreamPool({ size: 1 });
+  turn.admit = (attempt) => {
+    const mustBorrow = own.isFull && !signal.aborted;
+    const inherited = own.hold(attempt);
+    if (!mustBorrow) return Promise.resolve();
+    const returned = new AbortController();
+    inherited.then(() => returned.abort());
+    const borrowed = hold(joinSignals(returned.signal, attempt).signal);
+    return Promise.race([inherited, borrowed]);
+  };
+  endWhenDue(http, turn, signal, () => pools.some((pool) => pool.hasWaiters));
+}
+
+/** Ends the turn in favor of another stream, unless the signal aborts first. */
+function endWhenDue(
+  { clock }: HttpContext,
+  turn: Turn,
+  signal: AbortSignal,
+  hasWaiters: () => boolean | Promise<boolean>,
+): void {
+  const watch = async () => {
+    for (let turns = 1;; turns++) {
+      await sleep(TURN_MS, { clock, signal });
+      if (signal.aborted) return;
+      const mustEnd = await hasWaiters() || isHidden();
+      if (mustEnd && (!turn.isBusy || turns >= MAX_BUSY_TURNS)) turn.end();
+    }
+  };
+  watch().catch(turn.end);
+}
+
+/** Starts a turn that also ends when the page is hidden or shown. */
+function startTurn(ended: AbortSignal): Turn {
+  const ending = new AbortController();
+  const end = () => ending.abort();
+  const { release, signal } = joinSignals(ending.signal, ended);
+  page.document?.addEventListener("visibilitychange", end);
+  untilAborted(signal).then(() => {
+    page.document?.removeEventListener("visibilitychange", end);
+    release();
+  });
+  return { signal, isBusy: true, end };
+}
+
+/**
+ * Acquires one of `MAX_STREAMS` locks, and holds it until the signal aborts.
+ * Returns a function that tells whether another stream is waiting for a lock.
+ */
+async function holdLock(name: string, held: AbortSignal) {
+  const { locks } = page.navigator;
+  const granted = new AbortController();
+  const { signal } = joinSignals(granted.signal, held);
+  await new Promise<void>((resolve, reject) => {
+    for (let slot = 0; slot < MAX_STREAMS; slot++) {
+      locks.request(name + slot, { signal }, () => {
+        if (signal.aborted) return;
+        granted.abort();
+        resolve();
+        return untilAborted(held);
+      }).catch(reject);
+    }
+  });
+  return async () =>
+    (await locks.query()).pending.some((lock) => lock.name.startsWith(name));
+}
+
+/**
+ * The fallback without Web Locks: streams count each other over a
+ * `BroadcastChannel`. If there are too many, each one keeps reconnecting, which
+ * lets the browser's own request queue advance.
+ */
+function announce(name: string, held: AbortSignal): () => boolean {
+  if (typeof BroadcastChannel === "undefined") return () => false;
+  const channel = new BroadcastChannel(name);
+  let otherCount = 0;
+  channel.onmessage = () => otherCount++;
+  untilAborted(held).then(() => channel.close());
+  return () => {
+    if (!held.aborted) channel.postMessage(null);
+    const isCrowded = otherCount >= MAX_STREAMS;
+    otherCount = 0;
+    return isCrowded;
+  };
+}

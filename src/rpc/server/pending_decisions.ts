@@ -1,0 +1,232 @@
+/**
+ * Waits for `authorize` to decide on the calls of a request. The calls are
+ * served in batches as their decisions arrive. Failing the whole request
+ * because of one slow call would discard decisions, which `authorize` would
+ * have to repeat just when it is busy.
+ *
+ * @module
+ */
+import type { Clock } from "../../util/clock.ts";
+import { noop } from "../../util/tasks.ts";
+import { type CallDecision, isAdmitted } from "./admitted_calls.ts";
+import { type Result, type SentCall, TIMEOUT_MS } from "../protocol.ts";
+
+/** The calls of a request that are served together. */
+export interface DecidedCalls {
+  readonly positions: readonly number[];
+  /**
+   * The decisions by position, with `null` for calls that are not in
+   * `positions`.
+   */
+  readonly admissions: readonly CallDecision[];
+  readonly isLast: boolean;
+}
+
+interface DecisionOptions {
+  readonly clock: Clock;
+  readonly progress: AuthorizeProgress;
+  readonly calls: readonly (SentCall<unknown> | null)[];
+  /** After this time, the undecided calls fail. */
+  readonly timeoutMs: number;
+  /** False if the response must have all results at once. */
+  readonly isStreamable: boolean;
+  /** True if the calls must be served together, in one batch after any heartbeats. */
+  readonly isOrdered: boolean;
+}
+
+/** How long a decided call waits for others, which are cheaper to serve together. */
+const MAX_LAG_MS = 50;
+/** How often a client hears that its calls are advancing in a queue. */
+const HEARTBEAT_MS = 500;
+/**
+ * How long a queue in `authorize` may seem stalled before it counts as hung. It
+ * may be serving other members meanwhile.
+ */
+const MAX_STALL_MS = 3_000;
+/** Requests that arrive within this time count as simultaneous. */
+const SLOT_MS = 100;
+
+const EXPIRED: Result = {
+  error: {
+    code: "timeout",
+    message: "Cannot run the call: its authorization has expired",
+  },
+};
+const UNDECIDED: Result = {
+  error: {
+    code: "unreachable",
+    message:
+      "Cannot authorize the call in time: authorize hangs or keeps failing. See the server's log",
+  },
+};
+const STILL_QUEUED: Result = {
+  error: {
+    code: "timeout",
+    message: "Cannot authorize the call in time: authorize is slow or busy",
+  },
+};
+
+/**
+ * Distinguishes a queued call from a hung one: a call is queued if earlier calls are
+ * still being decided. Another member can serve a hung call, but resending a queued
+ * one would only lengthen the queue.
+ */
+export class AuthorizeProgress {
+  /** The time of the last decision, by the slot in which its request arrived. */
+  readonly #decidedAt = new Map<number, number>();
+
+  record(arrivedAt: number, now: number): void {
+    this.#decidedAt.set(Math.floor(arrivedAt / SLOT_MS), now);
+    for (const [slot, at] of this.#decidedAt) {
+      if (now - at < TIMEOUT_MS) return;
+      this.#decidedAt.delete(slot);
+    }
+  }
+
+  /** Returns when a call that arrived no later than `arrivedAt` was last decided. */
+  advancedAt(arrivedAt: number): number {
+    let latest = -Infinity;
+    for (const [slot, at] of this.#decidedAt) {
+      if (slot * SLOT_MS <= arrivedAt) latest = Math.max(latest, at);
+    }
+    return latest;
+  }
+}
+
+/** The decisions on the calls of one request. */
+export class PendingDecisions {
+  readonly #options: DecisionOptions;
+  readonly #arrivedAt: number;
+  readonly #undecided = new Set<number>();
+  /**
+   * The decisions that `take` has not returned yet. A promise no longer waits
+   * for `authorize`, only for the Raft group and the host's budget.
+   */
+  #decided = new Map<number, CallDecision | Promise<CallDecision>>();
+  #firstDecidedAt = 0;
+  #wake = noop;
+
+  constructor(options: DecisionOptions) {
+    this.#options = options;
+    this.#arrivedAt = options.clock.now();
+    options.calls.forEach((call, at) => call && this.#undecided.add(at));
+  }
+
+  /** @param tookMs How long `authorize` took to answer, or 0 if it has failed. */
+  decide(at: number, admission: Promise<CallDecision>, tookMs: number): void {
+    const { clock, progress } = this.#options;
+    const now = clock.now();
+    // A quick answer has not waited in a queue.
+    if (tookMs >= MAX_LAG_MS) progress.record(this.#arrivedAt, now);
+    if (!this.#undecided.delete(at)) return;
+    this.#decided.set(at, admission);
+    if (this.#decided.size === 1) this.#firstDecidedAt = now;
+    if (this.#decided.size === 1 || this.#undecided.size === 0) this.#wake();
+  }
+
+  /**
+   * Authorizes calls only until one is admitted. That is enough for a `prepare`
+   * request, because it runs no call, and the next request authorizes all of
+   * them.
+   */
+  probe(authorize: (at: number) => Promise<CallDecision>): void {
+    const { clock, progress } = this.#options;
+    const untried = [...this.#undecided];
+    const tryNext = () => {
+      const at = this.#undecided.size > 0 ? untried.shift() : undefined;
+      if (at === undefined) return clock.clearTimer(timer);
+      authorize(at).then((admission) => {
+        if (isAdmitted(admission)) this.#decideRest(admission);
+        // Each refusal starts two more checks, so that a hundred refusals do
+        // not run one after the other.
+        tryNext();
+        tryNext();
+      });
+    };
+    const onLag = () => {
+      timer = clock.setTimer(onLag, MAX_LAG_MS);
+      // If `authorize` is working through a queue, another check would only
+      // wait in that queue too.
+      const advancedAt = progress.advancedAt(this.#arrivedAt);
+      const isQueued = advancedAt > this.#arrivedAt &&
+        clock.now() - advancedAt < HEARTBEAT_MS;
+      if (!isQueued) tryNext();
+    };
+    let timer = clock.setTimer(onLag, MAX_LAG_MS);
+    tryNext();
+  }
+
+  /** Resolves with the next batch. An empty batch serves as a heartbeat. */
+  async take(): Promise<DecidedCalls> {
+    if (this.#undecided.size > 0) await this.#waitForBatch();
+    const isLast = this.#undecided.size === 0;
+    if (this.#options.isOrdered && !isLast) {
+      return { positions: [], admissions: [], isLast };
+    }
+    const decided = this.#decided;
+    this.#decided = new Map();
+    const admissions = await Promise.all(
+      this.#options.calls.map((_, at) => decided.get(at) ?? null),
+    );
+    return { positions: [...decided.keys()], admissions, isLast };
+  }
+
+  /**
+   * Yields `first`, and then each later batch on demand. If the caller reads
+   * too slowly, its admissions expire, because its access may have been revoked
+   * meanwhile.
+   */
+  async *batches(first: DecidedCalls): AsyncGenerator<DecidedCalls, void> {
+    const { clock, timeoutMs } = this.#options;
+    for (let batch = first;; batch = await this.take()) {
+      const isExpired =
+        clock.now() > this.#arrivedAt + timeoutMs + MAX_STALL_MS;
+      yield isExpired
+        ? {
+          ...batch,
+          admissions: batch.admissions.map((call) =>
+            isAdmitted(call) ? EXPIRED : call
+          ),
+        }
+        : batch;
+      if (batch.isLast) return;
+    }
+  }
+
+  async #waitForBatch(): Promise<void> {
+    const { clock, isOrdered, isStreamable, progress, timeoutMs } =
+      this.#options;
+    const deadline = this.#arrivedAt + timeoutMs;
+    const since = clock.now();
+    const isAdvancing = (now: number) =>
+      now - progress.advancedAt(this.#arrivedAt) < MAX_STALL_MS;
+    for (let now = since; this.#undecided.size > 0; now = clock.now()) {
+      let wakeAt = deadline;
+      if (isStreamable && !isOrdered && this.#decided.size > 0) {
+        const dueAt = Math.max(this.#firstDecidedAt, since) + MAX_LAG_MS;
+        if (now >= dueAt) return;
+        wakeAt = Math.min(wakeAt, dueAt);
+      } else if (isStreamable) {
+        const isDue = now - since >= HEARTBEAT_MS;
+        if (isDue && isAdvancing(now)) return;
+        wakeAt = Math.min(wakeAt, now + HEARTBEAT_MS);
+      }
+      if (now >= deadline) {
+        return this.#decideRest(isAdvancing(now) ? STILL_QUEUED : UNDECIDED);
+      }
+      let timer: number | undefined;
+      await new Promise<void>((resolve) => {
+        this.#wake = resolve;
+        if (wakeAt === Infinity) return;
+        timer = clock.setTimer(resolve, Math.ceil(wakeAt - now));
+      });
+      if (timer !== undefined) clock.clearTimer(timer);
+    }
+  }
+
+  #decideRest(admission: CallDecision): void {
+    for (const at of this.#undecided) this.#decided.set(at, admission);
+    this.#undecided.clear();
+    this.#wake();
+  }
+}
