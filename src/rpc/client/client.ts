@@ -185,14 +185,19 @@ async function enqueue(
   });
 }
 
-/** The client knows the names only as types, so almost any name is a method. */
+/**
+ * The client knows the names only as types, so almost any name is a method. The
+ * proxy is a prototype, because stores such as Svelte's and MobX's keep only the own
+ * properties of a plain object.
+ */
 function proxyMethods<Call, Options>(
   send: (call: NamedCall, options?: Options) => unknown,
 ): Methods<Call, Options> {
-  return new Proxy({} as Methods<Call, Options>, {
+  const methods = new Proxy({}, {
     get: (target, name) =>
       typeof name === "symbol" || isBuiltInName(name)
         ? Reflect.get(target, name)
         : (input: unknown, options?: Options) => send({ name, input }, options),
   });
+  return Object.create(methods);
 }
