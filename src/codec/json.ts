@@ -40,7 +40,7 @@ export function toExactJson(value: unknown): unknown {
 
 /**
  * Also marks an object without a prototype, with `"__proto__": null`. Only
- * {@linkcode fromOwnJson} reads that, and only since clients send CBOR.
+ * {@linkcode fromOwnJson} reads that.
  */
 export function toTypedJson(value: unknown): unknown {
   return convert(value, toTypedJson);

@@ -63,7 +63,7 @@ export interface Client<C, Q, E> {
    * The iteration ends without an error if the signal aborts. Otherwise, it throws
    * the first error of `queries`, including `forbidden` at a renewal, and
    * `unreachable`, `noLeader` or `timeout` after 10 s in which no member could serve
-   * it. It throws `overloaded` if the process has so many streams that it gets no turn
+   * it. It throws `overloaded` if the process has so many streams that it gets no slot
    * for 10 s. After a `retryable` error, you can iterate again.
    */
   readonly live: LiveMethods<Q, Pick<LiveOptions, "signal">>;
@@ -105,7 +105,7 @@ export function createHttpClient<C, Q, E>(http: HttpContext): Client<C, Q, E> {
   };
   const command = createCaller("command");
   const query = createCaller("query");
-  const live = new LiveClient({ ...http, oldMembers });
+  const live = new LiveClient(http);
   return {
     commands: proxyMethods(async (call, options: RemoteCommandOptions = {}) =>
       unwrapReply(await command(toCommand(call, options), options))

@@ -12,7 +12,7 @@ import { backoffMs } from "./failover.ts";
 import { type HttpContext, readHeaders } from "./http.ts";
 import { createStreamFailover, openStream } from "./stream.ts";
 import { needsOtherRelease, TIMEOUT_MS } from "../protocol.ts";
-import { takeTurn, untilVisible } from "./stream_slots.ts";
+import { takeSlot, untilVisible } from "./stream_slots.ts";
 
 export async function* follow<E>(
   context: HttpContext,
@@ -29,16 +29,16 @@ export async function* follow<E>(
     // Even a hidden tab connects once, to learn where its feed begins.
     if (hasConnected) await untilVisible(signal);
     const timeoutMs = hasConnected ? Infinity : TIMEOUT_MS;
-    const turn = await takeTurn(context, signal, timeoutMs);
+    const slot = await takeSlot(context, signal, timeoutMs);
     // `exact` keeps the `undefined` properties and null prototypes of events.
     const query = new URLSearchParams({ exact: "" });
     if (after !== undefined) query.set("after", after);
     const messages = openStream(context, failover, {
       search: `?${query}`,
-      headers: () => readHeaders(context, turn.signal),
+      headers: () => readHeaders(context, slot.signal),
       deadline: clock.now() + timeoutMs,
-      signal: turn.signal,
-      turn,
+      signal: slot.signal,
+      slot,
     });
     try {
       for await (const { data, event, id } of messages) {
@@ -51,7 +51,7 @@ export async function* follow<E>(
         // whether it still has the next event.
         if (event !== "start") failures = refusals = 0;
       }
-      if (turn.signal.aborted) continue;
+      if (slot.signal.aborted) continue;
     } catch (error) {
       // Another member may have a longer history.
       const isFinal = isRaftError(error, "compacted")
@@ -61,7 +61,7 @@ export async function* follow<E>(
               !hasConnected);
       if (isFinal) throw error;
     } finally {
-      turn.end();
+      slot.end();
     }
     const pauseMs = backoffMs(Math.floor(failures++ / memberCount));
     await sleep(pauseMs * clock.random(), { clock, signal });

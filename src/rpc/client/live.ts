@@ -9,6 +9,7 @@
  *
  * @module
  */
+import { encodeRequest } from "../../codec/client_cbor.ts";
 import {
   type ErrorData,
   fromErrorData,
@@ -29,7 +30,6 @@ import {
   readHeaders,
 } from "./http.ts";
 import { createStreamFailover, openStream } from "./stream.ts";
-import type { OldMembers } from "./old_members.ts";
 import {
   type LiveMessage,
   MAX_SHARED_CALLS,
@@ -42,14 +42,10 @@ import {
 import { isReply, toReply } from "./shared_request.ts";
 import {
   isBrowserPage,
-  takeTurn,
-  type Turn,
+  type Slot,
+  takeSlot,
   untilVisible,
 } from "./stream_slots.ts";
-
-interface LiveContext extends HttpContext {
-  readonly oldMembers: OldMembers;
-}
 
 /**
  * One iteration over a live query. It holds only the newest result, however
@@ -87,12 +83,12 @@ const MAX_WAIT_MS = 500;
 
 /** The live queries of a client. */
 export class LiveClient {
-  readonly #http: LiveContext;
+  readonly #http: HttpContext;
   /** The connections that further queries can join, with their headers as JSON. */
   readonly #shared = new Map<SharedStream, string>();
   #failover: Failover | undefined;
 
-  constructor(http: LiveContext) {
+  constructor(http: HttpContext) {
     this.#http = http;
   }
 
@@ -159,7 +155,7 @@ export class LiveClient {
 
 /** Serves queries with equal headers, until it fails or is due for renewal. */
 class SharedStream {
-  readonly #http: LiveContext;
+  readonly #http: HttpContext;
   readonly #failover: Failover;
   readonly #headers: HeaderRecord;
   readonly #queries = new Map<
@@ -177,7 +173,7 @@ class SharedStream {
   #isLate = false;
   #onChange = noop;
 
-  constructor(http: LiveContext, failover: Failover, headers: HeaderRecord) {
+  constructor(http: HttpContext, failover: Failover, headers: HeaderRecord) {
     this.#http = http;
     this.#failover = failover;
     this.#headers = headers;
@@ -206,20 +202,20 @@ class SharedStream {
   async run(): Promise<void> {
     const { clock } = this.#http;
     const { signal } = this.#closing;
-    let turn: Turn | undefined;
+    let slot: Slot | undefined;
     let error: unknown;
     let isConnected = false;
     try {
-      turn = await takeTurn(this.#http, signal);
+      slot = await takeSlot(this.#http, signal);
       do {
         // The queries that begin in this task share the request.
         await new Promise<void>((resolve) => clock.schedule(resolve));
         isConnected = false;
-      } while (await this.#listen(turn, () => isConnected = true));
+      } while (await this.#listen(slot, () => isConnected = true));
     } catch (thrown) {
       error = thrown;
     }
-    turn?.end();
+    slot?.end();
     await sleep(backoffMs(0) * clock.random(), { clock, signal });
     const isOutage = isRaftError(error) && error.retryable &&
       !needsOtherRelease(error.code);
@@ -238,23 +234,22 @@ class SharedStream {
   }
 
   /** Sends one request. Returns true if another must replace it. */
-  async #listen(turn: Turn, onMessage: () => void): Promise<boolean> {
+  async #listen(slot: Slot, onMessage: () => void): Promise<boolean> {
     const { clock } = this.#http;
     const sent = this.#sent = [...this.#queries.keys()];
     const unanswered = new Set(sent);
     const outdated = new AbortController();
-    const { release, signal } = joinSignals(turn.signal, outdated.signal);
+    const { release, signal } = joinSignals(slot.signal, outdated.signal);
     // Replace the request only when all its queries have a result. Otherwise, a
     // series of new queries could starve the earlier ones.
     this.#onChange = () => unanswered.size === 0 && outdated.abort();
     const calls = sent.map(({ call, digest }) => ({ ...call, seen: digest }));
-    const body = { type: "live", calls, hints: { isExact: true } } as const;
     const messages = openStream(this.#http, this.#failover, {
-      post: (address, send) => this.#http.oldMembers.post(address, body, send),
+      body: encodeRequest({ type: "live", calls }),
       headers: () => Promise.resolve(this.#headers),
       deadline: clock.now() + TIMEOUT_MS,
       signal,
-      turn,
+      slot,
     });
     // A slow `authorize` must not delay queued live queries.
     const timer = clock.setTimer(() => {
@@ -270,7 +265,7 @@ class SharedStream {
           unanswered.delete(query);
           this.#receive(query, message);
         }
-        turn.isBusy = unanswered.size > 0;
+        slot.isBusy = unanswered.size > 0;
         this.#isLate &&= unanswered.size > 0;
         // Pings are messages too, so a query that has ended is noticed by the
         // next ping at the latest.
@@ -285,7 +280,7 @@ class SharedStream {
     // Reuse the headers only if a new query has joined, because that query has
     // just read the same headers. Otherwise, the queries must read theirs
     // again.
-    return outdated.signal.aborted && !turn.signal.aborted &&
+    return outdated.signal.aborted && !slot.signal.aborted &&
       [...this.#queries.keys()].some((query) => !sent.includes(query));
   }
 

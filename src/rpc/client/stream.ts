@@ -4,7 +4,6 @@
  * @module
  */
 import { createParser, type EventSourceMessage } from "eventsource-parser";
-import { isRaftError, type RaftError } from "../../contracts/errors.ts";
 import { joinSignals } from "../../util/aborts.ts";
 import { isLocalError, LocalError } from "../../util/fetch_errors.ts";
 import { noop } from "../../util/tasks.ts";
@@ -22,9 +21,8 @@ import {
   request,
   toFailure,
 } from "./http.ts";
-import type { SendBody } from "./old_members.ts";
 import { PING_MS, ROUTE } from "../protocol.ts";
-import type { Turn } from "./stream_slots.ts";
+import type { Slot } from "./stream_slots.ts";
 
 /** The messages of one connection, and why it has ended. */
 type StreamConnection = AsyncGenerator<EventSourceMessage, Failure | undefined>;
@@ -32,17 +30,14 @@ type StreamConnection = AsyncGenerator<EventSourceMessage, Failure | undefined>;
 export interface StreamRequest {
   /** A query string. */
   readonly search?: string;
-  /** Sends the request with a body. Without it, the request is a GET. */
-  readonly post?: (
-    address: string,
-    send: SendBody,
-  ) => Promise<Response | RaftError>;
+  /** Without a body, the request is a GET. */
+  readonly body?: Uint8Array;
   readonly headers: () => Promise<HeaderRecord>;
   /** When the first message must have arrived. */
   readonly deadline: number;
   /** Ends the stream without an error. */
   readonly signal: AbortSignal;
-  readonly turn: Turn;
+  readonly slot: Slot;
 }
 
 /** Any member can serve a stream, so clients begin with a random one. */
@@ -63,7 +58,7 @@ export async function* openStream(
   failover: Failover,
   stream: StreamRequest,
 ): AsyncIterable<EventSourceMessage> {
-  const { deadline, signal, turn } = stream;
+  const { deadline, signal, slot } = stream;
   const send = async (attempt: Attempt) => {
     const connection = listen(context, attempt, stream);
     const next = await connection.next();
@@ -71,7 +66,7 @@ export async function* openStream(
     return next.value ?? Promise.reject("the connection has ended");
   };
   let connection: StreamConnection | undefined;
-  turn.isBusy = true;
+  slot.isBusy = true;
   try {
     const opened = await failover.run({ kind: "read", deadline, signal, send });
     connection = opened.connection;
@@ -92,7 +87,7 @@ export async function* openStream(
 async function* listen(
   context: HttpContext,
   { address, signal: superseded }: Attempt,
-  { headers, post, search = "", signal: ended, turn }: StreamRequest,
+  { body, headers, search = "", signal: ended, slot }: StreamRequest,
 ): StreamConnection {
   const closing = new AbortController();
   const { release, signal } = joinSignals(closing.signal, superseded, ended);
@@ -108,14 +103,13 @@ async function* listen(
   });
   try {
     const given = await headers();
-    if (turn.admit) await turn.admit(signal);
+    if (slot.admit) await slot.admit(signal);
     signal.throwIfAborted();
     const url = address + ROUTE + search;
-    const { fetch = context.fetch } = turn;
-    const send = (body?: string | Uint8Array) =>
-      request({ fetch }, url, given, signal, body);
-    const response = await withTimeout(post?.(address, send) ?? send());
-    if (isRaftError(response)) return { error: response };
+    const { fetch = context.fetch } = slot;
+    const response = await withTimeout(
+      request({ fetch }, url, given, signal, body),
+    );
     const type = response.headers.get("content-type");
     const isStream = type?.startsWith("text/event-stream");
     const fail = (text: string) =>
@@ -137,7 +131,7 @@ async function* listen(
       const { done, value } = await withTimeout(reader.read());
       if (done) return;
       parser.feed(decoder.decode(value, { stream: true }));
-      turn.isBusy = messages.length === 0;
+      slot.isBusy = messages.length === 0;
       for (const message of messages.splice(0)) {
         if (message.event === "failure") return fail(message.data);
         yield message;

@@ -1,7 +1,7 @@
 /**
  * Keeps streams from using up the connections that calls need. If there are too
- * many streams, they take turns. They resume where they have ended, so nothing is
- * lost.
+ * many streams, each holds a slot only for a time. They resume where they have
+ * ended, so nothing is lost.
  *
  * Over HTTP/1.1, a browser opens six connections to a server for all its tabs, so
  * a hidden tab holds no stream. For the other runtimes, see `stream_pools.ts`.
@@ -15,15 +15,15 @@ import type { HttpContext } from "./http.ts";
 import { TIMEOUT_MS } from "../protocol.ts";
 import { StreamPool } from "./stream_pools.ts";
 
-/** The permission to hold one stream. */
-export interface Turn {
-  /** Aborts when the turn is over. */
+/** The permission to hold one stream, for a time. */
+export interface Slot {
+  /** Aborts when the slot is over. */
   readonly signal: AbortSignal;
-  /** True while ending the turn would waste a connection or a download. */
+  /** True while ending the slot would waste a connection or a download. */
   isBusy: boolean;
-  /** Waits for a pool slot, and holds it until `attempt` aborts. */
+  /** Waits for room in the pools, and holds it until `attempt` aborts. */
   admit?: (attempt: AbortSignal) => Promise<unknown>;
-  /** Replaces the client's `fetch` for the requests of this turn. */
+  /** Replaces the client's `fetch` for the requests of this slot. */
   fetch?: HttpContext["fetch"];
   end(): void;
 }
@@ -45,12 +45,12 @@ interface BrowserPage {
 
 /** A browser opens six connections to a server, so this leaves two for calls. */
 const MAX_STREAMS = 4;
-const TURN_MS = 1_000;
+const SLOT_MS = 1_000;
 /**
- * After this many times `TURN_MS`, even a busy turn ends. That is long enough
+ * After this many times `SLOT_MS`, even a busy slot ends. That is long enough
  * for a connection attempt to fail.
  */
-const MAX_BUSY_TURNS = 15;
+const MAX_BUSY_PERIODS = 15;
 
 const page = globalThis as unknown as BrowserPage;
 
@@ -64,47 +64,47 @@ function isHidden(): boolean {
 
 /** Also resolves when the signal aborts. */
 export async function untilVisible(signal: AbortSignal): Promise<void> {
-  if (isHidden()) await untilAborted(startTurn(signal).signal);
+  if (isHidden()) await untilAborted(startSlot(signal).signal);
 }
 
 /**
  * Waits for a free connection, or until the signal aborts.
  *
- * @throws {RaftError} `overloaded` if a pool has had no slot for `timeoutMs`.
+ * @throws {RaftError} `overloaded` if a pool has had no room for `timeoutMs`.
  */
-export async function takeTurn(
+export async function takeSlot(
   http: HttpContext,
   ended: AbortSignal,
   timeoutMs: number = TIMEOUT_MS,
-): Promise<Turn> {
-  const turn = startTurn(ended);
+): Promise<Slot> {
+  const slot = startSlot(ended);
   if (isBrowserPage()) {
-    const { signal } = turn;
+    const { signal } = slot;
     const name = `balsa ${new URL(`${http.addresses[0]}`).origin} `;
     const hasWaiters = await holdLock(name, signal).catch(() =>
       announce(name, signal)
     );
-    endWhenDue(http, turn, signal, hasWaiters);
-    return turn;
+    endWhenDue(http, slot, signal, hasWaiters);
+    return slot;
   }
   try {
-    await holdSlots(http, turn, timeoutMs);
+    await holdPools(http, slot, timeoutMs);
   } catch (error) {
-    turn.end();
+    slot.end();
     if (!ended.aborted) throw error;
   }
-  return turn;
+  return slot;
 }
 
-/** Holds a slot in each pool until the turn ends, or turns out to need none. */
-async function holdSlots(http: HttpContext, turn: Turn, timeoutMs: number) {
+/** Holds room in each pool until the slot ends, or turns out to need none. */
+async function holdPools(http: HttpContext, slot: Slot, timeoutMs: number) {
   const { clock, fetch } = http;
   const pools = http.findPools?.() ?? [];
   const [first] = pools;
   if (first === undefined) return;
   const { init, remedy, size } = first.options;
   const unneeded = new AbortController();
-  const { signal } = joinSignals(turn.signal, unneeded.signal);
+  const { signal } = joinSignals(slot.signal, unneeded.signal);
   const hold = async (held: AbortSignal) => {
     for (const pool of pools) await pool.hold(held);
   };
@@ -113,7 +113,7 @@ async function holdSlots(http: HttpContext, turn: Turn, timeoutMs: number) {
       "overloaded",
       `Cannot open a stream: too many live queries and feeds are waiting for the ${size} streams that this process can hold without blocking its calls; ${remedy}`,
     ));
-  turn.fetch = (url, given) =>
+  slot.fetch = (url, given) =>
     Promise.resolve(fetch(url, { ...given, ...init })).then((response) => {
       if (response.ok && !first.isUsedBy(response)) unneeded.abort();
       return response;
@@ -121,9 +121,9 @@ async function holdSlots(http: HttpContext, turn: Turn, timeoutMs: number) {
   // A pool for streams alone has no waiters, and no calls to protect.
   if (init !== undefined) return;
   // While a member is silent, the failover sends requests to other members too.
-  // Each extra request borrows another slot until the turn's own slot is free.
+  // Each extra request borrows room in the pools until the slot is free.
   const own = new StreamPool({ size: 1 });
-  turn.admit = (attempt) => {
+  slot.admit = (attempt) => {
     const mustBorrow = own.isFull && !signal.aborted;
     const inherited = own.hold(attempt);
     if (!mustBorrow) return Promise.resolve();
@@ -132,29 +132,29 @@ async function holdSlots(http: HttpContext, turn: Turn, timeoutMs: number) {
     const borrowed = hold(joinSignals(returned.signal, attempt).signal);
     return Promise.race([inherited, borrowed]);
   };
-  endWhenDue(http, turn, signal, () => pools.some((pool) => pool.hasWaiters));
+  endWhenDue(http, slot, signal, () => pools.some((pool) => pool.hasWaiters));
 }
 
-/** Ends the turn in favor of another stream, unless the signal aborts first. */
+/** Ends the slot in favor of another stream, unless the signal aborts first. */
 function endWhenDue(
   { clock }: HttpContext,
-  turn: Turn,
+  slot: Slot,
   signal: AbortSignal,
   hasWaiters: () => boolean | Promise<boolean>,
 ): void {
   const watch = async () => {
-    for (let turns = 1;; turns++) {
-      await sleep(TURN_MS, { clock, signal });
+    for (let periods = 1;; periods++) {
+      await sleep(SLOT_MS, { clock, signal });
       if (signal.aborted) return;
       const mustEnd = await hasWaiters() || isHidden();
-      if (mustEnd && (!turn.isBusy || turns >= MAX_BUSY_TURNS)) turn.end();
+      if (mustEnd && (!slot.isBusy || periods >= MAX_BUSY_PERIODS)) slot.end();
     }
   };
-  watch().catch(turn.end);
+  watch().catch(slot.end);
 }
 
-/** Starts a turn that also ends when the page is hidden or shown. */
-function startTurn(ended: AbortSignal): Turn {
+/** Starts a slot that also ends when the page is hidden or shown. */
+function startSlot(ended: AbortSignal): Slot {
   const ending = new AbortController();
   const end = () => ending.abort();
   const { release, signal } = joinSignals(ending.signal, ended);
@@ -175,8 +175,8 @@ async function holdLock(name: string, held: AbortSignal) {
   const granted = new AbortController();
   const { signal } = joinSignals(granted.signal, held);
   await new Promise<void>((resolve, reject) => {
-    for (let slot = 0; slot < MAX_STREAMS; slot++) {
-      locks.request(name + slot, { signal }, () => {
+    for (let at = 0; at < MAX_STREAMS; at++) {
+      locks.request(name + at, { signal }, () => {
         if (signal.aborted) return;
         granted.abort();
         resolve();

@@ -76,7 +76,6 @@ const ORDER = z.object({
 const HINTS = {
   hints: z.optional(
     z.object({
-      isExact: z.optional(z.boolean()),
       acceptsParts: z.optional(z.boolean()),
       historyId: z.optional(text(64)),
       order: z.optional(ORDER),

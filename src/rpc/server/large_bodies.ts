@@ -6,7 +6,7 @@
  */
 import { encodeCbor } from "../../codec/cbor.ts";
 import { createStreamHash } from "../../codec/checksum.ts";
-import { toExactJson, toJson, toTypedJson } from "../../codec/json.ts";
+import { toJson, toTypedJson } from "../../codec/json.ts";
 import { checkSize } from "../../codec/value_size.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type { HostAccess } from "../../host/access.ts";
@@ -33,12 +33,8 @@ export const STALLED_MS = 1_000;
  */
 const DIGEST_BYTES = 24;
 
-/** `exactJson` keeps `undefined` properties, and `typedJson` also null prototypes. */
-const TO_JSON = {
-  json: toJson,
-  exactJson: toExactJson,
-  typedJson: toTypedJson,
-};
+/** `typedJson` keeps `undefined` properties and null prototypes. */
+const TO_JSON = { json: toJson, typedJson: toTypedJson };
 
 interface Download {
   readonly caller: string;

@@ -48,12 +48,12 @@ const utf8 = new TextEncoder();
 export function streamResults(
   member: RpcGroup,
   large: LargeBodies,
-  { caller, calls, first, hints, isCbor, length, pending }: LiveRequest,
+  { caller, calls, first, isCbor, length, pending }: LiveRequest,
 ): StreamContent {
   const live = member.liveQueries;
   const seen = calls.map((call) => call?.seen);
   const answered = new Set<number>();
-  const encoding = isCbor ? "typedJson" : hints?.isExact ? "exactJson" : "json";
+  const encoding = isCbor ? "typedJson" : "json";
   const encode = async (result: Result, at: number) => {
     const json = large.encode(result, caller, encoding);
     const digest = await large.digest(json, caller);

@@ -299,7 +299,7 @@ export class RpcServer {
     try {
       const served = await this.#run(request, admissions, { caller });
       return await budget.run(() => {
-        const format = request.fields.isCbor ? "typedJson" : "exactJson";
+        const format = request.fields.isCbor ? "typedJson" : "json";
         const json = this.#large.encode(toPart(served), caller, format);
         const event = [utf8.encode("data: "), json, utf8.encode("\n\n")];
         return this.#large.hold(joinBytes(event), caller);

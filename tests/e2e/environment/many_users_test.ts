@@ -13,15 +13,15 @@ import { newCounter } from "../../support/rpc/machine.ts";
 
 /** `Deno.serve` allows 200 streams per connection, and Bun 256 requests. */
 const CASES = [
-  { runtime: "deno", fetch: "default", users: 220, takesTurns: false },
-  { runtime: "deno", fetch: "custom", users: 220, takesTurns: true },
-  { runtime: "deno", fetch: "http1", users: 100, takesTurns: false },
-  { runtime: "bun", fetch: "default", users: 220, takesTurns: false },
-  { runtime: "bun", fetch: "default", users: 270, takesTurns: true },
+  { runtime: "deno", fetch: "default", users: 220, sharesSlots: false },
+  { runtime: "deno", fetch: "custom", users: 220, sharesSlots: true },
+  { runtime: "deno", fetch: "http1", users: 100, sharesSlots: false },
+  { runtime: "bun", fetch: "default", users: 220, sharesSlots: false },
+  { runtime: "bun", fetch: "default", users: 270, sharesSlots: true },
 ] as const;
 
 describe("A live query for each user leaves room for commands", () => {
-  for (const { fetch, runtime, takesTurns, users } of CASES) {
+  for (const { fetch, runtime, sharesSlots, users } of CASES) {
     it(`on ${runtime}, with ${users} users and the ${fetch} fetch`, () =>
       withSite(async (site) => {
         await using cluster = await startTestCluster(newCounter, { size: 1 });
@@ -56,7 +56,7 @@ describe("A live query for each user leaves room for commands", () => {
         const { code, err, out } = await service.end();
         assertEquals(code, 0, err);
         const { currentCount, streamCount } = JSON.parse(out);
-        assertEquals([currentCount, streamCount > users], [users, takesTurns]);
+        assertEquals([currentCount, streamCount > users], [users, sharesSlots]);
       }));
   }
 });

@@ -152,15 +152,16 @@ describe("Version 1 of the remote protocol", () => {
     it(`lets the client call a member of ${release}`, async () => {
       const requests: unknown[] = [];
       await makeCalls((path, init) => {
-        if (init.body instanceof Uint8Array) return refuseCbor();
         const { body, status, type } =
           present(golden.client[requests.length]).response;
+        const isCbor = init.body instanceof Uint8Array;
+        if (isCbor && type !== EVENTS) return refuseCbor();
         const accept = new Headers(init.headers).get("accept");
         requests.push({
           // A member of 0.1.0 ignores this parameter.
           path: path.replace("?exact=", ""),
           accept,
-          body: JSON.parse(`${init.body ?? null}`),
+          body: isCbor ? CBOR : JSON.parse(`${init.body ?? null}`),
         });
         const bytes = isLater
           ? extend(type, body)
@@ -171,7 +172,8 @@ describe("Version 1 of the remote protocol", () => {
         });
       });
       const expected = golden.client.map(({ request }) => {
-        const { calls, hints, once } = Object(request.body);
+        const { calls, hints, once, type } = Object(request.body);
+        if (type === "live") return { ...request, body: CBOR };
         // Several commands now have an order, and refuse parts.
         if (typeof once !== "object" || calls.length === 1) return request;
         const order = { lane: 1, sequence: 0 };
@@ -185,6 +187,8 @@ describe("Version 1 of the remote protocol", () => {
       await using served = await startApp();
       for (const { request, response } of [...golden.client, ...golden.curl]) {
         const { accept, body, path } = request;
+        // A live result in plain JSON has no `undefined` properties.
+        if (body && response.body.includes(`"a":{"$undefined"`)) continue;
         const hints = isLater
           ? { hints: { ...Object(body).hints, later: 1 } }
           : {};
@@ -215,6 +219,7 @@ describe("The CBOR requests of version 1", () => {
   const posts = golden.client.filter(({ request }) => request.body);
   const fieldsOf = (hex: string) => {
     const fields = decode(CBOR, hex);
+    if (fields.type === "live") delete fields.hints;
     // The number of a lane is random.
     Object(Object(fields.hints).order).lane = 0;
     return mask(fields);

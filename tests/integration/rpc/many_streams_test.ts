@@ -46,7 +46,7 @@ async function stop(consumers: readonly { stop(): Promise<void> }[]) {
 }
 
 describe("Streams that share a pool", () => {
-  test("take turns, and miss nothing", async (world) => {
+  test("share the slots, and miss nothing", async (world) => {
     const { client, follow, network } = share(world);
     const feeds = [0, 1, 2].map(() => new Consumer(client().watch()));
     const views = follow(2 * SIZE);
@@ -79,7 +79,7 @@ describe("Streams that share a pool", () => {
     await stop(streams);
     assertEquals(countOpen(), 0);
 
-    // No slot has leaked, so these need no turns.
+    // No slot has leaked, so these keep theirs.
     network.delayMs = () => 0;
     signals.length = 0;
     const views = follow(SIZE);
@@ -97,7 +97,7 @@ describe("Streams that share a pool", () => {
     await stop(views);
   });
 
-  test("throw `overloaded` without a turn, except for a connected feed", async (world) => {
+  test("throw `overloaded` without a slot, except for a connected feed", async (world) => {
     const { client, follow, pool } = share(world);
     const connected = new Consumer(client().watch());
     await sleep(100);
@@ -118,7 +118,7 @@ describe("Streams that share a pool", () => {
     "within the process": {},
   };
   for (const [way, headers] of Object.entries(unlimited)) {
-    test(`take no turns ${way}`, async (world) => {
+    test(`need no slots ${way}`, async (world) => {
       const { countOpen, follow, signals } = share(world, headers);
       const views = follow(3 * SIZE);
       await sleep(5_000);
