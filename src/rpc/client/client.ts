@@ -83,7 +83,11 @@ const WATCH_OPTIONS = { after: z.string(), signal: abortSignal() };
 const MIN_PATIENCE_MS = 1_000;
 
 export function createHttpClient<C, Q, E>(http: HttpContext): Client<C, Q, E> {
-  const failover = new Failover(http.addresses, http.clock);
+  const failover = new Failover(
+    http.addresses,
+    http.clock,
+    http.trackConnection,
+  );
   const sessions = new SessionSource(http.clock);
   const oldMembers = new OldMembers(http.clock);
   const createCaller = (type: RequestContext["type"]) => {

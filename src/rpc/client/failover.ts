@@ -52,6 +52,9 @@ export type Answer<T> = Failure | {
   readonly leader?: string | undefined;
 };
 
+/** Returns a function that reports the current connection to an address as silent. */
+export type TrackConnection = (address: string) => () => void;
+
 type CallScope = (() => string) | undefined;
 
 /**
@@ -114,6 +117,7 @@ export class Failover {
   readonly clock: Clock;
   /** A single address is repeated, since it may be a load balancer. */
   readonly addresses: readonly string[];
+  readonly trackConnection: TrackConnection | undefined;
   /** The size of all unfinished calls, whose uploads share the link. */
   openBytes = 0;
   /**
@@ -124,8 +128,13 @@ export class Failover {
   /** The end of each `retryAfterMs`, by address and scope. */
   readonly #holds = new Map<string, number>();
 
-  constructor(addresses: readonly string[], clock: Clock) {
+  constructor(
+    addresses: readonly string[],
+    clock: Clock,
+    track?: TrackConnection,
+  ) {
     this.clock = clock;
+    this.trackConnection = track;
     this.addresses = addresses.length === 1
       ? Array(BALANCED_MEMBERS).fill(addresses[0])
       : addresses;
@@ -187,6 +196,8 @@ interface OpenAttempt {
   readonly target: CallTarget;
   readonly controller: AbortController;
   readonly startedAt: number;
+  /** Keeps later attempts off this one's connection. */
+  readonly onSilence: (() => void) | undefined;
   heardAt: number;
   heartbeatAt: number;
   /** When the response will be complete, at its rate so far. */
@@ -251,7 +262,8 @@ class CallRun<T> {
       this.#clearTimer();
       return this.#wait(Math.ceil(wakeAt - now));
     }
-    for (const { startedAt, target } of open) {
+    for (const { onSilence, startedAt, target } of open) {
+      onSilence?.();
       this.#failover.penalize(target.address, now - startedAt);
     }
     const rank = ({ address }: CallTarget) => this.#failover.rankOf(address);
@@ -302,6 +314,7 @@ class CallRun<T> {
       target,
       controller,
       startedAt: now,
+      onSilence: this.#failover.trackConnection?.(address),
       heardAt: now,
       heartbeatAt: -Infinity,
       finishesAt: Infinity,
@@ -329,6 +342,7 @@ class CallRun<T> {
 
   #expire(attempt: OpenAttempt, now: number): void {
     const seconds = Math.round(now - attempt.startedAt) / 1000;
+    attempt.onSilence?.();
     this.#lost(attempt, new Error(`No complete response after ${seconds} s`));
   }
 

@@ -20,7 +20,7 @@ import { proxyHint } from "../../util/proxy.ts";
 import { isPlainObject } from "../../util/realm.ts";
 import { noop } from "../../util/tasks.ts";
 import { within } from "../../util/timers.ts";
-import type { Attempt, Failure } from "./failover.ts";
+import type { Attempt, Failure, TrackConnection } from "./failover.ts";
 import {
   CBOR_TYPE,
   LENGTH_HEADER,
@@ -47,7 +47,7 @@ export interface ConnectOptions {
    * Sends the requests, for example with cookies or through a service binding.
    * It might add another user's credentials to each one, so calls then never
    * share a request. On Deno over HTTP/2, more than 80 live queries and feeds
-   * then take turns.
+   * then take turns. Only the default replaces a connection that falls silent.
    *
    * @default {the global fetch}
    */
@@ -73,6 +73,7 @@ export interface HttpContext {
    * queue, or `none` if equal headers do not imply the same caller.
    */
   readonly sharing: "task" | "microtask" | "none";
+  readonly trackConnection?: TrackConnection | undefined;
 }
 
 /**

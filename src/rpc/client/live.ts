@@ -42,7 +42,7 @@ import {
 import { isReply, toReply } from "./shared_request.ts";
 import {
   isBrowserPage,
-  type Slot,
+  type StreamSlot,
   takeSlot,
   untilVisible,
 } from "./stream_slots.ts";
@@ -202,7 +202,7 @@ class SharedStream {
   async run(): Promise<void> {
     const { clock } = this.#http;
     const { signal } = this.#closing;
-    let slot: Slot | undefined;
+    let slot: StreamSlot | undefined;
     let error: unknown;
     let isConnected = false;
     try {
@@ -234,7 +234,7 @@ class SharedStream {
   }
 
   /** Sends one request. Returns true if another must replace it. */
-  async #listen(slot: Slot, onMessage: () => void): Promise<boolean> {
+  async #listen(slot: StreamSlot, onMessage: () => void): Promise<boolean> {
     const { clock } = this.#http;
     const sent = this.#sent = [...this.#queries.keys()];
     const unanswered = new Set(sent);

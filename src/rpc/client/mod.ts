@@ -39,8 +39,7 @@ import type {
 } from "../../contracts/state_machine.ts";
 import { SystemClock } from "../../util/clock.ts";
 import { REAL_TIME, WERE_FAKE } from "../../util/real_time.ts";
-import { getOrAdd } from "../../util/maps.ts";
-import { bypassProxy } from "../../util/proxy.ts";
+import { createFetch, trackConnection } from "./connections.ts";
 import type { ConnectOptions } from "./http.ts";
 import { type Client, createHttpClient } from "./client.ts";
 import { findPools } from "./stream_pools.ts";
@@ -146,17 +145,8 @@ export function connect<NewMachine extends () => unknown>(
     findPools: () => findPools(addresses, fetch !== undefined),
     headers,
     sharing: fetch === undefined ? scope : "none",
+    trackConnection: fetch === undefined ? trackConnection : undefined,
   }) as never;
-}
-
-function createFetch(): NonNullable<ConnectOptions["fetch"]> {
-  /** By URL without its query. Finding a proxy reads the environment, which is slow. */
-  const routes = new Map<string, object>();
-  return (url, init) => {
-    const [path = url] = url.split("?", 1);
-    const route = getOrAdd(routes, path, () => bypassProxy(path) ?? {});
-    return globalThis.fetch(url, Object.assign(init, route));
-  };
 }
 
 /** A missing API would otherwise fail each attempt, and look like an outage. */

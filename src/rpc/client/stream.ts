@@ -22,7 +22,7 @@ import {
   toFailure,
 } from "./http.ts";
 import { PING_MS, ROUTE } from "../protocol.ts";
-import type { Slot } from "./stream_slots.ts";
+import type { StreamSlot } from "./stream_slots.ts";
 
 /** The messages of one connection, and why it has ended. */
 type StreamConnection = AsyncGenerator<EventSourceMessage, Failure | undefined>;
@@ -37,16 +37,18 @@ export interface StreamRequest {
   readonly deadline: number;
   /** Ends the stream without an error. */
   readonly signal: AbortSignal;
-  readonly slot: Slot;
+  readonly slot: StreamSlot;
 }
+
+const SILENCE_MS = 2.5 * PING_MS;
 
 /** Any member can serve a stream, so clients begin with a random one. */
 export function createStreamFailover(
-  { addresses, clock }: HttpContext,
+  { addresses, clock, trackConnection }: HttpContext,
 ): Failover {
   const first = Math.floor(clock.random() * addresses.length);
   const rotated = [...addresses.slice(first), ...addresses.slice(0, first)];
-  return new Failover(rotated, clock);
+  return new Failover(rotated, clock, trackConnection);
 }
 
 /**
@@ -91,8 +93,12 @@ async function* listen(
 ): StreamConnection {
   const closing = new AbortController();
   const { release, signal } = joinSignals(closing.signal, superseded, ended);
+  const onSilence = context.trackConnection?.(address);
   const withTimeout = <T>(work: Promise<T>) =>
-    within(work, 2.5 * PING_MS, { clock: context.clock, signal });
+    within(work, SILENCE_MS, { clock: context.clock, signal }, () => {
+      onSilence?.();
+      return new Error(`No response for ${SILENCE_MS / 1000} s`);
+    });
   let reader: ReadableStreamDefaultReader<Uint8Array> | undefined;
   const cancel = () => reader?.cancel().catch(noop);
   // Clean up on abort: the generator of an attempt that has lost the race is

@@ -3,12 +3,13 @@
  * a process. A runtime queues the requests that do not fit in a pool, so streams
  * that filled it would block every call.
  *
- * Node needs no count, because it opens a connection for each request.
+ * Node needs no count, because it opens another connection when one is full.
  *
  * @module
  */
 import { addOnAbort } from "../../util/aborts.ts";
 import { getOrAdd } from "../../util/maps.ts";
+import { DenoClient } from "./connections.ts";
 
 /** HTTP/2 recommends that a server allows at least 100 streams per connection. */
 const HTTP2_STREAMS = 80;
@@ -26,8 +27,8 @@ interface PoolOptions {
   readonly remedy?: string;
   /** True if the pool limits only the streams of an HTTP/2 connection. */
   readonly isHttp2?: boolean;
-  /** The options of `fetch` that select a pool for streams alone. */
-  readonly init?: object;
+  /** The connections of a pool for streams alone. */
+  readonly client?: DenoClient;
 }
 
 /** Admits streams in the order of their arrival. */
@@ -101,11 +102,10 @@ export function findPools(
     const size = Math.max(1, Math.floor(requests * BUN_STREAM_SHARE));
     return [share("", { size, remedy: `raise ${BUN_LIMIT}` })];
   }
-  const deno = Reflect.get(globalThis, "Deno");
   // Deno negotiates HTTP/2 only over TLS.
   const origins = addresses.filter((address) => address.startsWith("https:"))
     .map((address) => new URL(address).origin);
-  if (deno === undefined || origins.length === 0) return [];
+  if (!("Deno" in globalThis) || origins.length === 0) return [];
   const http2 = { size: HTTP2_STREAMS, isHttp2: true };
   // A separate `HttpClient` would not have the certificates that a custom `fetch`
   // may add, so the streams must share its pool with calls.
@@ -116,8 +116,8 @@ export function findPools(
   }
   let pool = ownPools.find(({ isFull }) => !isFull);
   if (pool === undefined) {
-    const init = { client: deno.createHttpClient({}) };
-    ownPools.push(pool = new StreamPool({ ...http2, init }));
+    pool = new StreamPool({ ...http2, client: new DenoClient() });
+    ownPools.push(pool);
   }
   return [pool];
 }

@@ -16,7 +16,7 @@ import { TIMEOUT_MS } from "../protocol.ts";
 import { StreamPool } from "./stream_pools.ts";
 
 /** The permission to hold one stream, for a time. */
-export interface Slot {
+export interface StreamSlot {
   /** Aborts when the slot is over. */
   readonly signal: AbortSignal;
   /** True while ending the slot would waste a connection or a download. */
@@ -76,7 +76,7 @@ export async function takeSlot(
   http: HttpContext,
   ended: AbortSignal,
   timeoutMs: number = TIMEOUT_MS,
-): Promise<Slot> {
+): Promise<StreamSlot> {
   const slot = startSlot(ended);
   if (isBrowserPage()) {
     const { signal } = slot;
@@ -97,12 +97,16 @@ export async function takeSlot(
 }
 
 /** Holds room in each pool until the slot ends, or turns out to need none. */
-async function holdPools(http: HttpContext, slot: Slot, timeoutMs: number) {
+async function holdPools(
+  http: HttpContext,
+  slot: StreamSlot,
+  timeoutMs: number,
+) {
   const { clock, fetch } = http;
   const pools = http.findPools?.() ?? [];
   const [first] = pools;
   if (first === undefined) return;
-  const { init, remedy, size } = first.options;
+  const { client, remedy, size } = first.options;
   const unneeded = new AbortController();
   const { signal } = joinSignals(slot.signal, unneeded.signal);
   const hold = async (held: AbortSignal) => {
@@ -114,12 +118,14 @@ async function holdPools(http: HttpContext, slot: Slot, timeoutMs: number) {
       `Cannot open a stream: too many live queries and feeds are waiting for the ${size} streams that this process can hold without blocking its calls; ${remedy}`,
     ));
   slot.fetch = (url, given) =>
-    Promise.resolve(fetch(url, { ...given, ...init })).then((response) => {
-      if (response.ok && !first.isUsedBy(response)) unneeded.abort();
-      return response;
-    });
+    Promise.resolve(fetch(url, { ...given, ...client?.select(url) })).then(
+      (response) => {
+        if (response.ok && !first.isUsedBy(response)) unneeded.abort();
+        return response;
+      },
+    );
   // A pool for streams alone has no waiters, and no calls to protect.
-  if (init !== undefined) return;
+  if (client !== undefined) return;
   // While a member is silent, the failover sends requests to other members too.
   // Each extra request borrows room in the pools until the slot is free.
   const own = new StreamPool({ size: 1 });
@@ -138,7 +144,7 @@ async function holdPools(http: HttpContext, slot: Slot, timeoutMs: number) {
 /** Ends the slot in favor of another stream, unless the signal aborts first. */
 function endWhenDue(
   { clock }: HttpContext,
-  slot: Slot,
+  slot: StreamSlot,
   signal: AbortSignal,
   hasWaiters: () => boolean | Promise<boolean>,
 ): void {
@@ -154,7 +160,7 @@ function endWhenDue(
 }
 
 /** Starts a slot that also ends when the page is hidden or shown. */
-function startSlot(ended: AbortSignal): Slot {
+function startSlot(ended: AbortSignal): StreamSlot {
   const ending = new AbortController();
   const end = () => ending.abort();
   const { release, signal } = joinSignals(ending.signal, ended);
