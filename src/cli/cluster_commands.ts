@@ -401,8 +401,7 @@ export async function untilReady(call: Invocation): Promise<CliExitCode> {
         const isDone = response.ok &&
           isReadyResponse(await response.clone().text());
         if (isDone || isLast) return response;
-        reason =
-          servers.toError(response.status, await response.text()).message;
+        reason = servers.toError(response, await response.text()).message;
       } catch (error) {
         if (isLast) throw error;
         reason = messageOf(error);

@@ -13,6 +13,7 @@ import { isLocalError, unwrapFetchError } from "../util/fetch_errors.ts";
 import { parseOrNull } from "../util/parse_json.ts";
 import { proxyHint } from "../util/proxy.ts";
 import { redactUrls } from "../util/redact.ts";
+import { describeRedirect } from "../util/redirects.ts";
 import { within } from "../util/timers.ts";
 import {
   adviseOnCode,
@@ -184,7 +185,7 @@ export class AdminClient {
     });
     const parsed = z.safeParse(schema, parseOrNull(body));
     if (ok && parsed.success) return parsed.data;
-    throw this.#options.toError(this.describe(status, body));
+    throw this.#options.toError(this.describe(response, body));
   }
 
   /** Yields a body's bytes, and fails if its connection breaks or goes silent. */
@@ -217,7 +218,9 @@ export class AdminClient {
   }
 
   /** Tells a member's error from the response of something else, such as a proxy. */
-  describe(status: number, body: string): FailedResponse {
+  describe(response: Response, body: string): FailedResponse {
+    const { status } = response;
+    const url = `${this.#address.url}`;
     const error = parseMemberError(body);
     if (error !== undefined) {
       const { code, data, message } = error;
@@ -226,13 +229,16 @@ export class AdminClient {
         : `${message}; data: ${JSON.stringify(data)}`;
       const hasSentToken = Object.keys(this.#address.headers ?? {})
         .some((name) => name.toLowerCase() === "authorization");
-      const advice = adviseOnCode(
-        code,
-        this.#names,
-        hasSentToken,
-        `${this.#address.url}`,
-      );
+      const advice = adviseOnCode(code, this.#names, hasSentToken, url);
       return { status, body, error, text, advice, message: text + advice };
+    }
+    const redirect = describeRedirect(response, response.url || url);
+    if (redirect !== undefined) {
+      const advice =
+        `; redirects are not followed, so correct ${this.#names.url}`;
+      const message =
+        `Cannot use the response of ${this.label}: it is ${redirect}${advice}`;
+      return { status, body, error, text: redirect, advice, message };
     }
     const isPage = body.trimStart().startsWith("<");
     const words = isPage ? body.replace(/<[^<>]*>/g, " ").trim() : "";
@@ -240,7 +246,7 @@ export class AdminClient {
       (words || body).replace(/\s+/g, " ").trim(),
       MAX_EXCERPT_LENGTH,
     );
-    const hint = proxyHint(this.#address.url);
+    const hint = proxyHint(url);
     const advice =
       `; check ${this.#names.url} and its path, such as /admin${hint}`;
     const message =

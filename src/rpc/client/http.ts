@@ -18,6 +18,7 @@ import { LocalError } from "../../util/fetch_errors.ts";
 import { isObject } from "../../util/is_object.ts";
 import { proxyHint } from "../../util/proxy.ts";
 import { isPlainObject } from "../../util/realm.ts";
+import { describeRedirect } from "../../util/redirects.ts";
 import { noop } from "../../util/tasks.ts";
 import { within } from "../../util/timers.ts";
 import type { Attempt, Failure, TrackConnection } from "./failover.ts";
@@ -320,10 +321,11 @@ export function parseBody(text: string): ResponseBody {
 export function toFailure(
   { clock }: HttpContext,
   address: string,
-  { headers, status }: Response,
+  response: Response,
   { error }: Result,
   isFromMember = false,
 ): Failure<RaftError> {
+  const { headers, status } = response;
   const code = error?.code as RaftErrorCode;
   const sent = fromErrorData({ ...error, code, message: `${error?.message}` });
   // If a later release refuses a whole request with a new code, it sets this
@@ -338,12 +340,14 @@ export function toFailure(
     : status === 500
     ? "(did authorize throw?). See the server's log"
     : `instead of a response of rpcApp, after appending ${ROUTE}`;
+  const redirect = describeRedirect(response, address + ROUTE);
+  const got = redirect === undefined
+    ? `HTTP status ${status} ${hint}`
+    : `${redirect}. The client follows no redirects, so give it the final URL, without ${ROUTE}`;
   return {
     error: new RaftError(
       known ?? "unreachable",
-      `Cannot call the member at ${address}: got HTTP status ${status} ${hint}${
-        proxyHint(address)
-      }`,
+      `Cannot call the member at ${address}: got ${got}${proxyHint(address)}`,
     ),
     // A wrong path gets a 404, a redirect or the application's home page.
     isRefusal: status < 500 && status !== 408,

@@ -385,6 +385,16 @@ describe("a peer of the HTTP transport", () => {
     await other.close();
   });
 
+  it("is reported with the target of its redirect", async () => {
+    const proxy = await serve((stream) => {
+      stream.respond({ ":status": 308, location: "https://b.example/a?key=1" });
+      stream.end();
+    });
+    const reason = await stateAfter(proxy.address, "handshakeRefused");
+    assert(reason.endsWith("(308) to https://b.example/a"), reason);
+    await proxy.close();
+  });
+
   it("cannot make the sender's queue exceed its limit, even if the peer reads nothing (H36, H126)", async () => {
     const deaf = await serve((stream) => {
       stream.on("error", () => {});
