@@ -24,8 +24,8 @@ const NO_LIMITS: Limits = { depth: Infinity, bigint: /^-?\d+$/ };
 const NUMBER = /^(?:NaN|-?Infinity|-0)$/;
 
 /**
- * Returns a copy for `JSON.stringify`, which omits `undefined` properties as
- * usual. Bound an application's value with `checkSize` first.
+ * Returns a copy for `JSON.stringify`, which as usual omits `undefined` properties
+ * and turns `-0` into `0`. Bound an application's value with `checkSize` first.
  *
  * @throws {TypeError | RangeError} If the value is not plain data.
  */
@@ -33,7 +33,7 @@ export function toJson(value: unknown): unknown {
   return convert(value, toJson);
 }
 
-/** Also keeps `undefined` properties, for a value that may be written back. */
+/** Also keeps `undefined` properties and `-0`, for a value that may be written back. */
 export function toExactJson(value: unknown): unknown {
   return convert(value, toExactJson);
 }
@@ -52,7 +52,9 @@ function convert(value: unknown, recurse: typeof toJson): unknown {
     case "boolean":
       return value;
     case "number":
-      if (Object.is(value, -0)) return { $number: "-0" };
+      if (Object.is(value, -0)) {
+        return recurse === toJson ? 0 : { $number: "-0" };
+      }
       return Number.isFinite(value) ? value : { $number: `${value}` };
     case "bigint":
       return { $bigint: `${value}` };

@@ -1,6 +1,6 @@
 import { describe, it } from "node:test";
 import { assertEquals, assertThrows } from "@std/assert";
-import { fromJson, toJson } from "../../../src/codec/json.ts";
+import { fromJson, toExactJson, toJson } from "../../../src/codec/json.ts";
 
 describe("Plain data as JSON", () => {
   it("survives a round trip, also if it looks like a tag", () => {
@@ -10,7 +10,12 @@ describe("Plain data as JSON", () => {
       new Map([[1n, new Set([new Date(0)])]]),
       [{ $date: "x" }, { $$set: 1, $map: 2, $ref: 3 }],
     ];
-    assertEquals(fromJson(JSON.parse(JSON.stringify(toJson(value)))), value);
+    const text = JSON.stringify(toExactJson(value));
+    assertEquals(fromJson(JSON.parse(text)), value);
+    assertEquals(
+      JSON.stringify(toJson(value)),
+      text.replace(`{"$number":"-0"}`, "0"),
+    );
   });
 
   it("refuses other values", () => {
