@@ -19,6 +19,7 @@ import {
   type RaftErrorCode,
 } from "../../contracts/errors.ts";
 import { parseJson } from "../../http/body_reader.ts";
+import { readQuery } from "../../http/query.ts";
 import { clip } from "../../util/clip.ts";
 import { isInstance, isPlainObject } from "../../util/realm.ts";
 import { noop } from "../../util/tasks.ts";
@@ -165,10 +166,11 @@ export function checkContentType({ headers }: Request): void {
  * @throws {RaftError} If the body is too large or malformed.
  */
 export function parseFields(
-  { headers }: Request,
+  request: Request,
   body: string | Uint8Array,
   isQuery: (name: string) => boolean,
 ): Fields {
+  readQuery(request, []);
   const json = typeof body === "string"
     ? parseJson(body)
     : decodeOrRefuse(() => viewUntrusted(body, 0));
@@ -180,7 +182,7 @@ export function parseFields(
   if (fields.isCbor && !fields.calls.every(hasCborInput)) {
     throw invalid("in CBOR, an input must be a byte string");
   }
-  const idempotencyKey = headers.get(KEY_HEADER.name);
+  const idempotencyKey = request.headers.get(KEY_HEADER.name);
   if (idempotencyKey === null || fields.type !== "command") return fields;
   const [call] = fields.calls;
   // The header is only for a single call. If it were set in the `headers`

@@ -7,6 +7,7 @@ import { type Cursor, formatCursor, parseCursor } from "../../codec/cursor.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import type { HostAccess, MemberAccess, RpcGroup } from "../../host/access.ts";
 import type { FeedEntry } from "../../host/feed/feed.ts";
+import { readQuery } from "../../http/query.ts";
 import { unlessAborted } from "../../util/aborts.ts";
 import { joinBytes } from "../../util/bytes.ts";
 import { addCount } from "../../util/maps.ts";
@@ -94,7 +95,7 @@ export class RemoteFeeds {
     caller: string,
     pipe?: FeedPipe,
   ): Response {
-    const query = new URL(request.url).searchParams;
+    const query = readQuery(request, ["after", "exact"]);
     const isTyped = query.has("exact");
     let after = request.headers.get("last-event-id") ?? query.get("after");
     if (after !== null && parseCursor(after) === undefined) {

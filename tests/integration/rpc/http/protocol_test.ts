@@ -4,7 +4,13 @@ import { RaftError } from "../../../../mod.ts";
 import { encodeCbor } from "../../../../src/codec/cbor.ts";
 import { assertMentions } from "../../../support/messages.ts";
 import { test as testLive } from "../../../support/rpc/live_world.ts";
-import { failure, test, URLS, type World } from "../../../support/rpc/world.ts";
+import {
+  failure,
+  headers,
+  test,
+  URLS,
+  type World,
+} from "../../../support/rpc/world.ts";
 
 const CBOR = { headers: { "content-type": "application/cbor" } };
 
@@ -66,6 +72,35 @@ describe("The remote protocol", () => {
       assertEquals((response.results?.[0] ?? response).error.code, code);
     }
     assertEquals(await world.member.queries.total(), 0);
+  });
+
+  test("refuses a query parameter that is unknown or repeated", async (world) => {
+    const { cursor } = await world.member.queries.at();
+    const after = `after=${cursor}`;
+    const body = JSON.stringify({ name: "add", input: 1 });
+    for (
+      const [query, problem, init] of [
+        [`After=${cursor}`, `"After" is unknown`],
+        [`${after}&since=1`, `"since" is unknown`],
+        [`after%20=${cursor}`, `"after " is unknown`],
+        [`${after}&${after}`, `"after" is repeated`],
+        ["idempotencyKey=a", `"idempotencyKey" is unknown`, { body }],
+        [after, `"after" is unknown`, { body }],
+      ] as const
+    ) {
+      const response = await world.fetch(`${URLS[0]}/v1?${query}`, {
+        headers,
+        ...init && { ...init, method: "POST" },
+      });
+      assertEquals(response.status, 400);
+      assertMentions((await response.json()).error.message, problem);
+    }
+    assertEquals(await world.member.queries.total(), 0);
+    for (const query of ["", after, `exact&${after}`]) {
+      const { body, status } = await world.fetch(`${URLS[0]}/v1?${query}`);
+      assertEquals(status, 200);
+      await body?.cancel();
+    }
   });
 
   test("refuses a Set or Map whose colliding hashes could take long", async (world) => {
