@@ -19,7 +19,6 @@
  *
  * @module
  */
-import { type Batch, encodeBatch } from "../codec/batch.ts";
 import { DEFAULT_RULES, type ValueRules } from "../codec/cbor_writer.ts";
 import { internalsOf } from "../contracts/machine_internals.ts";
 import {
@@ -35,6 +34,7 @@ import {
 import { hasTooManyItems } from "../codec/cbor_scan.ts";
 import type { MemberId } from "../core/types.ts";
 import { messageOf, RaftError } from "../contracts/errors.ts";
+import type { NamedCall } from "../contracts/named_calls.ts";
 import { clip } from "../util/clip.ts";
 import { describeFound } from "../util/describe_value.ts";
 import {
@@ -191,9 +191,9 @@ export class CommandCodec<C> {
    *
    * @throws {RaftError} Like {@linkcode withSession}.
    */
-  encodeBatch(batch: Batch<Uint8Array>, session: SessionRef): Uint8Array {
+  encodeBatch(batch: NamedCall, session: SessionRef): Uint8Array {
     assertSession(session);
-    const entry = [...sessionToTuple(session), encodeBatch(batch)];
+    const entry = [...sessionToTuple(session), batch];
     return this.#encoded.copy(encodeCborBorrowed(entry, Infinity));
   }
 

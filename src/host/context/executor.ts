@@ -58,6 +58,11 @@ export class Executor {
     return this.#paused !== undefined && this.#hasFork;
   }
 
+  /** The session table at the end of the log, if this member has executed that. */
+  get sessions(): Speculation<unknown>["sessions"] | undefined {
+    return this.#hasFork ? this.#speculation?.sessions : undefined;
+  }
+
   /** Must precede each submission. False if it has to wait for another turn. */
   admit(lane: Lane): boolean {
     return !this.isActive || this.#parts.engine.budget.admit(lane);

@@ -10,6 +10,7 @@ import {
 import { noop } from "../../util/tasks.ts";
 import type { MemberContext } from "../context/context.ts";
 import { Batches } from "../defined/batches.ts";
+import { RemoteSessions } from "../defined/remote_sessions.ts";
 import { EXEMPT } from "../limits/load_shedder.ts";
 import { Memberships } from "../membership/memberships.ts";
 import { Proposals } from "../writes/proposals.ts";
@@ -20,6 +21,7 @@ import { Transfers } from "../membership/transfers.ts";
 export class Calls<R, Q, A> {
   readonly proposals: Proposals<R>;
   readonly batches: Batches<R>;
+  readonly remote: RemoteSessions<R>;
   readonly sessionLimits: OwnSessionLimits;
   readonly reads: Reads<Q, A>;
   readonly transfers: Transfers;
@@ -37,12 +39,14 @@ export class Calls<R, Q, A> {
     const { proposals, reads, sessionLimits } = this;
     const parts = { isReady, proposals, reads, sessionLimits };
     this.batches = new Batches(context, parts);
+    this.remote = new RemoteSessions(context, parts);
     this.transfers = new Transfers(context);
     this.memberships = new Memberships(context, this.proposals);
   }
 
   get pendingWriteCount(): number {
-    return this.proposals.pendingCount + this.batches.pendingCount;
+    return this.proposals.pendingCount + this.batches.pendingCount +
+      this.remote.pendingCount;
   }
 
   get pendingCount(): number {
@@ -74,6 +78,7 @@ export class Calls<R, Q, A> {
   tick(now: number): void {
     this.proposals.unblock();
     this.batches.expire(now);
+    this.remote.expire(now);
     this.proposals.expire(now);
     this.proposals.room.shedder.sample(now);
     this.reads.tick(now);
@@ -84,6 +89,7 @@ export class Calls<R, Q, A> {
   /** Rejects all calls because the member is stopping. */
   rejectAll(): void {
     this.batches.stop();
+    this.remote.stop();
     this.proposals.stop();
     this.reads.stop();
     this.transfers.stop();

@@ -71,6 +71,8 @@ export class Proposal<R> extends PendingCall<Committed<R>> {
   /** `index` and `term` are valid only after the command was appended. */
   index: LogIndex = 0;
   term: Term = 0;
+  /** The size of its entry, if this member has appended it. */
+  entryBytes = Infinity;
   /**
    * Another proposal that was appended at the same index in another term
    * (H105).

@@ -15,6 +15,8 @@ import { notAppended } from "./proposal_errors.ts";
 
 /** Fixed memory cost of a pending call, however small its command is. */
 const CALL_BYTES = 512;
+/** Maximum overhead of a batch and its session, in bytes. */
+export const ENVELOPE_BYTES = 96;
 
 /** Counts the commands that a member has accepted and not yet settled. */
 export class ProposalRoom {
@@ -54,6 +56,14 @@ export class ProposalRoom {
     const refusal = this.checkLimits(bytes) ?? this.checkLoad(wait);
     if (refusal === null) this.take(bytes);
     return refusal;
+  }
+
+  /**
+   * Like `reserve`, for a call that travels in a batch. Assumes the largest envelope,
+   * so that the limit is the same for this member's calls and a remote client's.
+   */
+  reserveBatched(bytes: number, wait: Wait): RaftError | null {
+    return this.checkSize(bytes + ENVELOPE_BYTES) ?? this.reserve(bytes, wait);
   }
 
   unreserve(bytes: number): void {

@@ -381,7 +381,9 @@ export class Proposals<R> {
         if (write !== this.#writeNumber) this.#writeBytes = 0;
         this.#writeNumber = write;
         this.#writeBytes += writeCost(entries);
-        this.#markAppended(chunk.slice(0, entries.length), "queued", outcome);
+        const appended = chunk.slice(0, entries.length);
+        appended.forEach((it, at) => it.entryBytes = entries[at]?.length ?? 0);
+        this.#markAppended(appended, "queued", outcome);
         if (entries.length < chunk.length) {
           this.#requeue(chunk.slice(entries.length));
         }

@@ -6,7 +6,6 @@
  */
 import { encodeRequest } from "../../codec/client_cbor.ts";
 import { toCommandError } from "../../codec/command_errors.ts";
-import { toExactJson } from "../../codec/json.ts";
 import {
   checkInput,
   checkSize,
@@ -16,16 +15,18 @@ import {
 import { RaftError } from "../../contracts/errors.ts";
 import type { NamedCall } from "../../contracts/named_calls.ts";
 import { formatExcess } from "../../util/format_bytes.ts";
-import { MAX_SHARED_CBOR_BYTES, type SentCall } from "../protocol.ts";
+import type { SentCall } from "../protocol.ts";
 
 export interface EncodedCall {
   readonly sent: SentCall;
-  /** Counts toward `MAX_SHARED_LENGTH`. For a large call, it is the size in bytes. */
+  /** An upper bound of its bytes in a request. */
   readonly length: number;
 }
 
 /** Where the input of a command is in a log entry. */
 const INPUT_PATH = [0, "input"];
+/** Covers the names and lengths of a call's fields, including the `seen` of a live query. */
+const FIELD_BYTES = 64;
 
 /** @throws {RaftError} `invalidCommand` or `tooLarge` */
 export function encodeCommand(call: NamedCall): EncodedCall {
@@ -55,8 +56,8 @@ export function encodeQuery(call: NamedCall): EncodedCall {
 
 function withInput(call: NamedCall, input: Uint8Array): EncodedCall {
   const sent = { ...call, input: call.input === undefined ? undefined : input };
-  const length = input.length > MAX_SHARED_CBOR_BYTES
-    ? input.length
-    : JSON.stringify(toExactJson(call)).length;
+  const { idempotencyKey = "", name } = call;
+  const length = input.length + 3 * (name + idempotencyKey).length +
+    FIELD_BYTES;
   return { sent, length };
 }

@@ -30,14 +30,13 @@ import {
   SessionSource,
   toCommand,
 } from "./client_calls.ts";
+import { rejectCommand, waitedTooLong } from "./command_request.ts";
 import { Failover } from "./failover.ts";
 import { HeaderOrder } from "./header_order.ts";
 import { type HttpContext, readHeaders } from "./http.ts";
 import { follow } from "./feed.ts";
 import { LiveClient } from "./live.ts";
-import { OldMembers } from "./old_members.ts";
 import { isBuiltInName, TIMEOUT_MS } from "../protocol.ts";
-import type { RequestContext } from "./shared_request.ts";
 
 /**
  * A connection to a service. If a member fails, calls fail over to another one
@@ -79,8 +78,6 @@ export interface Client<C, Q, E> {
 
 const { forward: _, minIndex: __, ...QUERY_OPTIONS } = READ_OPTIONS;
 const WATCH_OPTIONS = { after: z.string(), signal: abortSignal() };
-/** A signal may have spent most of its time before its first call. */
-const MIN_PATIENCE_MS = 1_000;
 
 export function createHttpClient<C, Q, E>(http: HttpContext): Client<C, Q, E> {
   const failover = new Failover(
@@ -89,23 +86,13 @@ export function createHttpClient<C, Q, E>(http: HttpContext): Client<C, Q, E> {
     http.trackConnection,
   );
   const sessions = new SessionSource(http.clock);
-  const oldMembers = new OldMembers(http.clock);
-  const createCaller = (type: RequestContext["type"]) => {
-    const queue = new CallQueue({ type, http, failover, oldMembers, sessions });
+  const createCaller = (type: Caller["type"]) => {
+    const queue = new CallQueue(type, { http, failover, sessions });
     const order = type === "command" && typeof http.headers === "function"
       ? new HeaderOrder(http.clock)
       : undefined;
-    const firstUses = new WeakMap<AbortSignal, number>();
-    const caller = {
-      type,
-      http,
-      queue,
-      order,
-      firstUses,
-      patienceMs: Infinity,
-    };
     return (call: NamedCall, options: ReadOptions) =>
-      enqueue(caller, call, options);
+      enqueue({ type, http, queue, order }, call, options);
   };
   const command = createCaller("command");
   const query = createCaller("query");
@@ -131,44 +118,34 @@ export function createHttpClient<C, Q, E>(http: HttpContext): Client<C, Q, E> {
   };
 }
 
-interface Caller extends Pick<RequestContext, "http" | "type"> {
+interface Caller {
+  readonly type: "command" | "query";
+  readonly http: HttpContext;
   readonly queue: CallQueue;
   readonly order: HeaderOrder | undefined;
-  readonly firstUses: WeakMap<AbortSignal, number>;
-  /**
-   * How long after its first use the last signal has timed out, unless a call has
-   * waited much longer since. `AbortSignal.timeout` does not reveal its time.
-   */
-  patienceMs: number;
 }
 
 async function enqueue(
-  caller: Caller,
+  { http, order, queue, type }: Caller,
   call: NamedCall,
   { consistency, signal, timeoutMs = TIMEOUT_MS }: ReadOptions,
 ): Promise<Reply> {
-  const { firstUses, http, order, queue, type } = caller;
   const isCommand = type === "command";
-  const now = http.clock.now();
-  const patienceMs = signal ? caller.patienceMs : Infinity;
-  const since = (signal && firstUses.get(signal)) ?? now;
+  const deadline = http.clock.now() + timeoutMs;
   const { length, sent } = isCommand ? encodeCommand(call) : encodeQuery(call);
   signal?.throwIfAborted();
   // A `headers` function must run here, in the caller's asynchronous context.
-  const reading = readHeaders(http, signal, timeoutMs).then((headers) => (
-    { headers, headersKey: JSON.stringify(headers) }
-  ));
-  const { headers, headersKey } =
-    await (order?.wait(sent, reading, timeoutMs, signal) ?? reading);
-  const replied = new Promise<Reply>((resolve, reject) =>
+  const reading = readHeaders(http, signal, timeoutMs);
+  const headers = await (order?.wait(reading, { deadline, signal }) ?? reading);
+  const replied = new Promise<Reply>((resolve, reject) => {
+    if (!headers) return rejectCommand({ sent, reject }, waitedTooLong());
+    const headersKey = JSON.stringify(headers);
     queue.add({
       sent,
       length,
       headers,
       consistency,
-      deadline: now + timeoutMs,
-      abortsAt: since + patienceMs,
-      timeoutMs: Math.min(timeoutMs, patienceMs),
+      deadline,
       signal,
       shareKey: isCommand
         ? headersKey
@@ -177,16 +154,9 @@ async function enqueue(
       runAsCaller: captureContext(),
       resolve,
       reject,
-    })
-  );
-  if (!signal) return await replied;
-  firstUses.set(signal, since);
-  return await unlessAborted(replied, signal).finally(() => {
-    const endedAt = http.clock.now();
-    if (signal.reason?.name === "TimeoutError") {
-      caller.patienceMs = Math.max(endedAt - since, MIN_PATIENCE_MS);
-    } else if (endedAt - now > 2 * patienceMs) caller.patienceMs = Infinity;
+    });
   });
+  return await (signal ? unlessAborted(replied, signal) : replied);
 }
 
 /**

@@ -44,12 +44,6 @@ export class SessionSource {
   /** The log that `recentIndex` belongs to, if the member has named it. */
   historyId: string | undefined;
   readonly #clock: Clock;
-  /**
-   * Generated at the first call, because a Worker has no entropy while it
-   * loads.
-   */
-  #prefix: string | undefined;
-  #count = 0;
   #index: LogIndex = 0;
   #expiresAt = -Infinity;
   #expiresAtWall = -Infinity;
@@ -68,7 +62,7 @@ export class SessionSource {
 
   newName(): string {
     const draw = () => uniqueInteger(() => this.#clock.random()).toString(36);
-    return `${this.#prefix ??= draw() + draw()}-${this.#count++}`;
+    return draw() + draw();
   }
 
   observe(index: LogIndex, validMs: number, historyId?: string): void {

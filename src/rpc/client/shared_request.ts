@@ -1,26 +1,25 @@
 /**
- * One request of the client, with all its retries. See `protocol.ts`.
- *
- * A command stays in its request until it has a final result, or the session
- * shows that it has not run. Moving it to a request with a new nonce any
- * earlier could run it twice.
+ * What the requests with commands and those with queries have in common: their
+ * calls, their attempts, and the reading of a response.
  *
  * @module
  */
-import {
-  copyError,
-  isRaftError,
-  MIN_FENCE_MS,
-  RaftError,
-} from "../../contracts/errors.ts";
+import { encodeRequest } from "../../codec/client_cbor.ts";
+import type { RaftError } from "../../contracts/errors.ts";
 import type { Reply } from "../../contracts/named_calls.ts";
-import type { LogIndex } from "../../core/types.ts";
 import type { Wait } from "../../host/calls/pending_call.ts";
-import { withOutcome } from "../../host/writes/proposal_errors.ts";
 import type { ReadOptions } from "../../host/options.ts";
 import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
-import { addCount } from "../../util/maps.ts";
+import { runDetached, type RunInContext } from "../../util/async_context.ts";
 import { isLocalError } from "../../util/fetch_errors.ts";
+import {
+  CBOR_TYPE,
+  type RequestBody,
+  type ResponseBody,
+  type ResponsePart,
+  type Result,
+  ROUTE,
+} from "../protocol.ts";
 import type { EncodedCall } from "./call_encoding.ts";
 import type { SessionSource } from "./client_calls.ts";
 import type {
@@ -39,26 +38,8 @@ import {
   request,
   toFailure,
 } from "./http.ts";
-import type { OldMembers } from "./old_members.ts";
-import {
-  CBOR_TYPE,
-  type Once,
-  type Order,
-  type RequestBody,
-  type RequestSession,
-  type ResponseBody,
-  type ResponsePart,
-  type Result,
-  ROUTE,
-  type SentCall,
-} from "../protocol.ts";
-import { runDetached, type RunInContext } from "../../util/async_context.ts";
 
 export interface RemoteCall extends EncodedCall, Wait {
-  /** The time from the call to its deadline, or to `abortsAt` if that is earlier. */
-  readonly timeoutMs: number;
-  /** When its signal will probably abort, or `Infinity`. */
-  readonly abortsAt: number;
   readonly headers: HeaderRecord;
   readonly consistency: ReadOptions["consistency"];
   /** Equal for commands with the same headers. Queries also need the same options. */
@@ -73,168 +54,157 @@ export interface RemoteCall extends EncodedCall, Wait {
 }
 
 export interface RequestContext {
-  readonly type: "command" | "query";
   readonly http: HttpContext;
   readonly failover: Failover;
-  readonly oldMembers: OldMembers;
   readonly sessions: SessionSource;
-  readonly onResponse: (progress: RequestProgress, isHeavy: boolean) => void;
 }
 
-/** The session of a request with commands, and its place in their lane. */
-export interface LanePlace {
-  readonly nonce: string;
-  readonly order: Order;
-  /** Resolves when the earlier requests of the lane have ended. */
-  readonly untilFirst: Promise<void> | undefined;
-  /** Set by the request when it is first sent. */
-  session?: RequestSession;
+export interface CallFailure extends Failure<RaftError> {
+  /** See `Result`. */
+  readonly isFinal: boolean;
 }
 
-export interface RequestProgress {
-  /** The number of calls that a member has settled. */
-  readonly servedCount: number;
-  /** The calls that need a new request, in order. */
-  readonly returned: readonly RemoteCall[];
+/** A response, or a part of one. */
+export interface ReadResponse {
+  readonly status: number;
+  readonly body: ResponseBody;
+  /** For the open calls, by position. `null` means that a call is handed back. */
+  readonly outcomes: ReadonlyMap<number, Reply | CallFailure | null>;
 }
 
-/** What a request and its branches have learned. */
-interface Findings {
-  servedCount: number;
-  /** True if a handler has replied to one of the calls. */
-  hasRun: boolean;
-  /** True if the request's session has a result, which all late copies get. */
-  isServed: boolean;
-  /** True if a call has ended without a known outcome. */
-  isInDoubt: boolean;
-  readonly returned: Set<RemoteCall>;
-}
-
-export interface RequestEnd
-  extends RequestProgress, Pick<Findings, "hasRun" | "isServed"> {
-  /** True if a late copy could still run a command. */
-  readonly mayRunLater: boolean;
-}
-
-/** A committed index, and the log that it belongs to. */
-interface SessionAnchor {
-  readonly index: LogIndex;
-  readonly historyId: string | undefined;
-}
-
-/** `prepare` includes the inputs only if they fit in about one packet. */
-const SMALL_LENGTH = 1_500;
-
-export class SharedRequest {
-  readonly #context: RequestContext;
+export abstract class SharedRequest {
+  protected readonly context: RequestContext;
   /** Supplies the headers, deadline and consistency of the whole request. */
-  readonly #first: RemoteCall;
-  /** A removed call leaves a `null`, because results are stored by position. */
-  readonly #calls: (RemoteCall | null)[];
-  readonly #place: LanePlace | undefined;
-  readonly #branches: Promise<unknown>[] = [];
-  #findings: Findings = {
-    returned: new Set(),
-    servedCount: 0,
-    hasRun: false,
-    isServed: false,
-    isInDoubt: false,
-  };
-  /** Why each command has failed in an attempt, by the error of that attempt. */
-  #ownFailures: Map<unknown, Map<number, Failure>> | undefined;
-  #once: Once | undefined;
-  #historyId: string | undefined;
-  /** Number of attempts that might have run a command. */
-  #sentCount = 0;
-  #sentAt = 0;
-  /** For each call, the attempts that a moving group has proved not to have run. */
-  #fencedCounts = new Map<RemoteCall, number>();
+  protected readonly first: RemoteCall;
+  /** A settled call leaves a `null`, because results come by position. */
+  protected readonly calls: (RemoteCall | null)[];
 
-  /** @param place Present for commands. */
-  constructor(
-    context: RequestContext,
-    calls: readonly (RemoteCall | null)[],
-    place?: LanePlace,
-  ) {
-    this.#context = context;
-    this.#place = place;
-    this.#first = calls.find((call) => call !== null) as RemoteCall;
-    this.#calls = [...calls];
+  constructor(context: RequestContext, calls: readonly RemoteCall[]) {
+    this.context = context;
+    this.first = calls[0] as RemoteCall;
+    this.calls = [...calls];
   }
 
-  /** Settles or hands back every call. Never rejects. */
-  async run(): Promise<RequestEnd> {
-    const calls = this.#calls.filter((call) => call !== null);
-    await this.#settleAll();
-    for (const branch of this.#branches) await branch;
-    const { hasRun, isInDoubt, isServed, returned, servedCount } =
-      this.#findings;
-    return {
-      hasRun,
-      isServed,
-      mayRunLater: isInDoubt && !isServed && this.#sentCount > 0,
-      returned: calls.filter((call) => returned.has(call)),
-      servedCount,
-    };
+  get openCalls(): RemoteCall[] {
+    return this.calls.filter((call) => call !== null);
   }
 
-  async #settleAll(): Promise<void> {
-    const { sessions } = this.#context;
-    const signals = this.#calls.flatMap((call) => call?.signal ?? []);
-    const ending = signals.length > 0 ? new AbortController() : undefined;
+  /**
+   * Makes attempts until one is served. Resolves with nothing if `ending` aborts,
+   * which it does once all callers have given up.
+   */
+  protected async exchange<T>(
+    kind: CallKind,
+    send: (attempt: Attempt) => Promise<Answer<T>>,
+    ending: AbortController = new AbortController(),
+  ): Promise<T | undefined> {
+    const { failover, http } = this.context;
+    const calls = this.openCalls;
+    const signals = calls.flatMap(({ signal }) => signal ?? []);
     const onAbort = () => {
-      this.#calls.forEach((call, at) => {
-        if (!call?.signal?.aborted) return;
-        this.#calls[at] = null;
-        this.#findings.isInDoubt = true;
+      this.calls.forEach((call, at) => {
+        if (call?.signal?.aborted) this.calls[at] = null;
       });
-      if (this.#calls.every((call) => call === null)) ending?.abort();
+      if (this.calls.every((call) => call === null)) ending.abort();
     };
     for (const signal of signals) addOnAbort(signal, onAbort);
+    onAbort();
+    // Instrumentation of `fetch` must not attribute a shared request to one caller.
+    const run = this.calls.length > 1 ? runDetached : this.first.runAsCaller;
     try {
-      if (this.#place && this.#sentCount === 0) {
-        this.#once = "prepare";
-        const { historyId, recentIndex: index } = sessions;
-        const anchor = index === undefined
-          ? await this.#exchange("prepare", ending?.signal)
-          : { historyId, index };
-        if (this.#calls.every((call) => call === null)) return;
-        const { nonce } = this.#place;
-        this.#once = this.#place.session = { nonce, afterIndex: anchor.index };
-        this.#historyId = anchor.historyId;
-      }
-      await this.#exchange(this.#once ? "write" : "read", ending?.signal);
-    } catch (thrown) {
-      // The error can be that of any attempt, or a copy with another outcome.
-      const cause = isRaftError(thrown) ? thrown.cause : undefined;
-      const own = this.#ownFailures?.get(thrown) ??
-        this.#ownFailures?.get(cause);
-      this.#calls.forEach((_, at) => {
-        const error = own?.get(at)?.error ?? thrown;
-        const mayHaveRun = this.#sentCount > 0 && isRaftError(error);
-        this.#reject(at, mayHaveRun ? withOutcome(error, "unknown") : error);
+      return await failover.run({
+        kind,
+        deadline: this.first.deadline,
+        signal: ending.signal,
+        bytes: lengthOf(calls),
+        scope: http.sharing === "none"
+          ? undefined
+          : () => this.#describeScope(),
+        send: (attempt) => run(() => send(attempt)),
       });
+    } catch (error) {
+      if (!ending.signal.aborted) throw error;
     } finally {
       for (const signal of signals) removeOnAbort(signal, onAbort);
     }
   }
 
-  /** Resolves with the index in the response, and its history. */
-  #exchange(kind: CallKind, signal?: AbortSignal): Promise<SessionAnchor> {
-    const { failover, http } = this.#context;
-    let bytes = 0;
-    for (const call of this.#calls) bytes += call?.length ?? 0;
-    const omitsInputs = kind === "prepare" && bytes > SMALL_LENGTH;
-    // Instrumentation of `fetch` must not attribute a shared request to one caller.
-    const run = this.#calls.length > 1 ? runDetached : this.#first.runAsCaller;
-    return failover.run({
-      kind,
-      deadline: this.#first.deadline,
+  /**
+   * Posts the open calls, and resolves with the response, or with the part that
+   * has the last of their results.
+   *
+   * @param onPart Receives the earlier parts.
+   */
+  protected async post(
+    attempt: Attempt,
+    fields: Omit<RequestBody, "calls"> & Partial<RequestBody>,
+    onPart: (part: ReadResponse) => void,
+  ): Promise<ReadResponse> {
+    const { address, signal, timeoutMs } = attempt;
+    const { http, sessions } = this.context;
+    const sentAt = http.clock.now();
+    const calls = this.calls.map((call) => call && call.sent);
+    // Only a whole response has an HTTP status for what `authorize` has thrown.
+    const acceptsParts = !this.openCalls.every(({ hasThrown }) => hasThrown);
+    const response = await request(
+      http,
+      address + ROUTE,
+      { ...this.first.headers, accept: CBOR_TYPE },
       signal,
-      bytes,
-      scope: http.sharing === "none" ? undefined : () => this.#describeScope(),
-      send: (attempt) => run(() => this.#attempt(attempt, omitsInputs)),
-    });
+      encodeRequest({ calls, timeoutMs, hints: { acceptsParts }, ...fields }),
+    );
+    const read = (body: Partial<ResponsePart>): ReadResponse => {
+      // Another attempt has won, and a later exchange may have begun.
+      signal.throwIfAborted();
+      const { historyId, index, indexMs = 0, isLeader, positions } = body;
+      if (isLeader !== undefined && index !== undefined) {
+        sessions.observe(
+          index,
+          indexMs - (http.clock.now() - sentAt),
+          historyId,
+        );
+      }
+      const outcomes = new Map<number, Reply | CallFailure | null>();
+      for (const at of positions ?? this.calls.keys()) {
+        const call = this.calls[at];
+        if (!call) continue;
+        const result = findResult(body, at);
+        if (result === null || result !== body && isReply(result)) {
+          outcomes.set(at, result && toReply(result));
+          continue;
+        }
+        const { hasThrown = false, isFinal = false } = result.error ?? {};
+        const failure = toFailure(
+          http,
+          address,
+          response,
+          result,
+          result !== body,
+        );
+        call.hasThrown ||= hasThrown;
+        outcomes.set(at, { ...failure, isFinal });
+      }
+      return { body, outcomes, status: response.status };
+    };
+    if (!hasParts(response)) {
+      return read(await readBody(response, attempt, calls.length));
+    }
+    const answered = new Set<number>();
+    for await (const part of readParts(response, attempt, calls.length)) {
+      for (const at of part.positions) answered.add(at);
+      if (this.calls.every((call, at) => !call || answered.has(at))) {
+        return read(part);
+      }
+      onPart(read(part));
+    }
+    throw new Error("The response has ended before its last part");
+  }
+
+  /** Removes an open call, for its settlement or another request. */
+  protected take(at: number): RemoteCall {
+    const call = this.calls[at] as RemoteCall;
+    this.calls[at] = null;
+    return call;
   }
 
   /**
@@ -242,334 +212,29 @@ export class SharedRequest {
    * per call name or per user, so the scope includes both.
    */
   #describeScope(): string {
-    const names = new Set(this.#calls.flatMap((call) => call?.sent.name ?? []));
-    return JSON.stringify([...names].sort()) + this.#first.headersKey;
+    const names = new Set(this.openCalls.map(({ sent }) => sent.name));
+    return JSON.stringify([...names].sort()) + this.first.headersKey;
   }
+}
 
-  /**
-   * @param omitsInputs Sends only the names, to avoid uploading the inputs
-   * twice.
-   */
-  async #attempt(
-    attempt: Attempt,
-    omitsInputs = false,
-  ): Promise<Answer<SessionAnchor>> {
-    const { address, signal } = attempt;
-    const { http, sessions } = this.#context;
-    const sentAt = this.#sentAt = http.clock.now();
-    const response = await this.#post(attempt, omitsInputs);
-    if ("error" in response) return response;
-    const observe = (body: ResponseBody) => {
-      const { historyId, index, indexMs = 0, isLeader } = body;
-      // A late response to `prepare` must not be taken for a result.
-      signal.throwIfAborted();
-      if (isLeader === undefined || index === undefined) return undefined;
-      this.#findings.isServed ||= typeof this.#once === "object";
-      sessions.observe(index, indexMs - (http.clock.now() - sentAt), historyId);
-      return index;
-    };
-    const settle = (body: ResponseBody, positions?: readonly number[]) =>
-      this.#settle(
-        body,
-        (result) => toFailure(http, address, response, result, result !== body),
-        positions,
-      );
-    const earlier = new Map<number, Failure>();
-    const body = hasParts(response)
-      ? await this.#readUntilLast(response, attempt, (part) => {
-        observe(part);
-        if (omitsInputs) return;
-        const failures = settle(part, part.positions);
-        failures.forEach((failure, at) => earlier.set(at, failure));
-        // The retry of a failed call must not wait for the undecided ones.
-        if (this.#once !== "prepare") this.#branch((at) => failures.has(at));
-      })
-      : await readBody(response, attempt, this.#calls.length);
-    const index = observe(body);
-    const { historyId, isLeader } = body;
-    const served = {
-      value: { historyId, index: index ?? 0 },
-      leader: isLeader ? address : undefined,
-    };
-    const isBusy = response.status === 429 || response.status > 500;
-    // With several results, the HTTP status describes only the first one.
-    if (omitsInputs && (!isBusy || (body.results?.length ?? 0) > 1)) {
-      // A refusal may only mean that `authorize` needs the input.
-      return index === undefined ? await this.#attempt(attempt) : served;
-    }
-    const failures = settle(body);
-    for (const [at, own] of earlier) {
-      if (failures.has(at)) failures.set(at, own);
-    }
-    const [failure] = failures.values();
-    // One admitted call is enough to prepare the request.
-    if (!failure || this.#once === "prepare" && index !== undefined) {
-      return served;
-    }
-    this.#separate(failures, failure);
-    return failure;
-  }
+export function lengthOf(calls: readonly RemoteCall[]): number {
+  return calls.reduce((sum, { length }) => sum + length, 0);
+}
 
-  /** Gives each call that has failed for a different reason its own error. */
-  #separate(failures: Map<number, Failure>, failure: Failure): void {
-    const differs = (at: number) =>
-      failures.get(at)?.error.message !== failure.error.message;
-    // Until their session has a result, commands could overtake each other.
-    if (!this.#place || this.#findings.isServed) this.#branch(differs);
-    else {
-      const own = new Map([...failures].filter(([at]) => differs(at)));
-      (this.#ownFailures ??= new Map()).set(failure.error, own);
-    }
-  }
-
-  /** Resolves with a failure if the request was not sent, or no member can read it. */
-  async #post(
-    attempt: Attempt,
-    omitsInputs: boolean,
-  ): Promise<Response | Failure> {
-    const { address, signal } = attempt;
-    const { http, oldMembers } = this.#context;
-    const isWrite = typeof this.#once === "object";
-    if (isWrite) this.#sentCount++;
-    const headers = { ...this.#first.headers, accept: CBOR_TYPE };
-    let response: Response | RaftError;
-    try {
-      response = await oldMembers.post(
-        address,
-        this.#toBody(attempt, omitsInputs),
-        (body) => request(http, address + ROUTE, headers, signal, body),
-        this.#place?.untilFirst,
-      );
-    } catch (error) {
-      // If another attempt may have run a command, the caller needs its outcome.
-      if (isLocalError(error) && this.#sentCount <= 1) return { error };
-      throw error;
-    }
-    if (isRaftError(response)) {
-      if (isWrite) this.#sentCount--;
-      return { error: response };
-    }
-    return response;
-  }
-
-  /**
-   * Returns the part that has the last pending result, and passes earlier parts
-   * to `onPart`.
-   */
-  async #readUntilLast(
-    response: Response,
-    attempt: Attempt,
-    onPart: (part: ResponsePart) => void,
-  ): Promise<ResponseBody> {
-    const answered = new Set<number>();
-    for await (const part of readParts(response, attempt, this.#calls.length)) {
-      for (const at of part.positions) answered.add(at);
-      if (this.#calls.every((call, at) => !call || answered.has(at))) {
-        return part;
-      }
-      onPart(part);
-    }
-    throw new Error("The response has ended before its last part");
-  }
-
-  /**
-   * Moves some calls to a separate request with the same nonce, so that they
-   * retry independently. This is for calls that are deferred, or have failed
-   * for a different reason than the rest. Members see the branch as another
-   * copy of this request. Commands stay together during `prepare`, or they could
-   * overtake each other.
-   */
-  #branch(differs: (at: number) => boolean): void {
-    const calls = this.#calls.map((call, at) => differs(at) ? call : null);
-    if (calls.every((call) => call === null)) return;
-    calls.forEach((call, at) => {
-      if (call !== null) this.#calls[at] = null;
-    });
-    // Commands keep their positions, by which their session stores the results.
-    // Queries drop the gaps, because a single call has higher size limits.
-    const kept = this.#place ? calls : calls.filter((call) => call);
-    const branch = new SharedRequest(this.#context, kept, this.#place);
-    branch.#findings = this.#findings;
-    branch.#once = this.#once;
-    branch.#historyId = this.#historyId;
-    branch.#sentCount = this.#sentCount;
-    branch.#fencedCounts = this.#fencedCounts;
-    this.#branches.push(branch.run());
-  }
-
-  #toBody({ timeoutMs }: Attempt, omitsInputs: boolean): RequestBody {
-    const { consistency } = this.#first;
-    const calls = this.#calls.map((call) =>
-      call && (omitsInputs ? { name: call.sent.name } : call.sent)
-    );
-    const { type } = this.#context;
-    const once = this.#once;
-    // Only a whole response has an HTTP status for what `authorize` has thrown.
-    // It makes calls wait for each other. In `prepare`, admitted calls do so
-    // anyway, so this delays only the refused ones.
-    const open = this.#calls.filter((call) => call !== null);
-    const needsStatus = (open.length === 1 || once === "prepare") &&
-      open.every(({ hasThrown }) => hasThrown);
-    return {
-      type,
-      calls,
-      // A member sheds load by the timeout, and never sees a signal.
-      timeoutMs: Math.min(timeoutMs, msUntilAborted(open, this.#sentAt)),
-      // A member refuses a field of another type of request, even if undefined.
-      ...once ? { once } : { consistency },
-      hints: {
-        acceptsParts: !needsStatus,
-        historyId: this.#historyId,
-        order: once === "prepare" ? undefined : this.#place?.order,
-      },
-    };
-  }
-
-  /**
-   * Returns why each remaining call needs another attempt, by position.
-   *
-   * @param positions The calls that the body is about, if not all.
-   */
-  #settle(
-    body: ResponseBody,
-    describe: (result: Result) => Failure<RaftError>,
-    positions?: readonly number[],
-  ): Map<number, Failure> {
-    const results = listResults(body);
-    const returned: RemoteCall[] = [];
-    let servedCount = 0;
-    const remaining = new Map<number, Failure>();
-    const isShared = this.#calls.filter((call) => call).length > 1;
-    for (const [at, call] of this.#calls.entries()) {
-      if (call === null || positions?.includes(at) === false) continue;
-      const result = results[at];
-      if (result === null) returned.push(call);
-      else if (isShared && result?.error?.isDeferred) {
-        this.#branch((other) => other === at);
-      } else if (result !== undefined && isReply(result)) {
-        if (this.#once === "prepare") continue;
-        servedCount++;
-        this.#findings.hasRun = true;
-        call.resolve(toReply(result));
-      } else {
-        const failure = describe(result ?? body);
-        const isFinal = result?.error?.isFinal === true;
-        const error = isFinal
-          ? failure.error
-          : this.#checkOutcome(call, failure.error);
-        if (error.retryable && !isFinal) {
-          call.hasThrown ||= result?.error?.hasThrown === true;
-          remaining.set(at, { ...failure, error });
-          continue;
-        }
-        servedCount++;
-        this.#reject(at, error, isFinal);
-      }
-      this.#calls[at] = null;
-    }
-    this.#findings.servedCount += servedCount;
-    for (const call of returned) this.#findings.returned.add(call);
-    if (results.length > 0) {
-      this.#context.onResponse({ servedCount, returned }, !!body.isHeavy);
-    }
-    return remaining;
-  }
-
-  /**
-   * Returns an error with the outcome that one response can prove. Browsers and
-   * proxies may repeat a request without the client's knowledge, and the
-   * duplicate is sure to fail only if the call itself is unacceptable.
-   */
-  #checkOutcome(
-    call: RemoteCall,
-    error: RaftError,
-  ): RaftError {
-    const { code } = error;
-    // Without an index, later commands begin with `prepare`, which cannot run them.
-    if (code === "sessionExpired" || code === "groupMoving") {
-      this.#context.sessions.forget();
-    }
-    if (this.#once === undefined) {
-      return copyError(error, { outcome: undefined });
-    }
-    // A fenced member that is being deleted refuses with another code.
-    const isFenced = error.outcome === "notAppended" &&
-      (code === "groupMoving" ||
-        code === "stopped" && this.#fencedCounts.has(call));
-    if (isFenced && this.#sentCount > 0) addCount(this.#fencedCounts, call, 1);
-    // All members of a group must have the same `maxEntryBytes`, so a duplicate
-    // fails too. That is not true of a proxy's limit, which has no outcome.
-    const isOversized = code === "tooLarge" && error.outcome === "notAppended";
-    const isRefused = this.#sentCount === 0 ||
-      code === "groupMoved" && this.#hasMissedGroup(call) ||
-      this.#sentCount === 1 && error.outcome !== "unknown" &&
-        (code === "forbidden" || code === "invalidCommand" || isOversized);
-    return copyError(error, { outcome: isRefused ? "notAppended" : "unknown" });
-  }
-
-  /**
-   * Returns true if a call cannot have run before its group moved away: the fenced
-   * group has refused all earlier attempts, or the only attempt came after the fence.
-   */
-  #hasMissedGroup(call: RemoteCall): boolean {
-    const fencedCount = this.#fencedCounts.get(call) ?? 0;
-    const tookMs = this.#context.http.clock.now() - this.#sentAt;
-    return this.#sentCount === fencedCount + 1 &&
-      (fencedCount > 0 || tookMs < MIN_FENCE_MS);
-  }
-
-  #reject(at: number, error: unknown, isFinal = false): void {
-    const call = this.#calls[at];
-    this.#calls[at] = null;
-    if (!call) return;
-    if (isFinal) return call.reject(error);
-    this.#findings.isInDoubt ||= !isRaftError(error) ||
-      error.outcome !== "notAppended";
-    call.reject(withKeyOutcome(call.sent, error));
-  }
+/** A failure on the caller's side ends a call, instead of counting as a lost attempt. */
+export function toLocalFailure(error: unknown): Failure {
+  if (isLocalError(error)) return { error };
+  throw error;
 }
 
 /**
- * Estimates when all of the calls will have been aborted. Returns `Infinity` once
- * one has outlasted the estimate, so that a patient call keeps its whole timeout.
+ * Returns the result of a call, or else the body. Only an error counts unless the
+ * body has `isLeader`, which shows that it comes from a member.
  */
-export function msUntilAborted(
-  calls: readonly RemoteCall[],
-  now: number,
-): number {
-  return Math.max(
-    ...calls.map(({ abortsAt }) => abortsAt > now ? abortsAt - now : Infinity),
-  );
-}
-
-/**
- * Reports `unknown` for a call with a key, because only the leader can tell that
- * no earlier call with that key has succeeded.
- */
-function withKeyOutcome<E>(call: SentCall, error: E): E | RaftError {
-  if (call.idempotencyKey === undefined || !isRaftError(error)) return error;
-  return copyError(error, { outcome: "unknown" });
-}
-
-/** Returns the error of a command that cannot keep its place in the order. */
-export function notSentError(call: SentCall, why: string): RaftError {
-  const message = `Cannot call ${call.name} in order: ${why}`;
-  const error = new RaftError("timeout", message, { outcome: "notAppended" });
-  return withKeyOutcome(call, error);
-}
-
-/**
- * Returns the results that can be trusted. A success counts only if the body
- * has `isLeader`, which shows that it comes from a member.
- */
-function listResults(
-  body: ResponseBody,
-): readonly (Result | null | undefined)[] {
-  const { isLeader, results = [] } = body;
-  if (isLeader !== undefined) return results;
-  return results.map((result) =>
-    result && !isReply(result) ? result : undefined
-  );
+function findResult(body: ResponseBody, at: number): Result | null {
+  const result = body.results?.[at];
+  const isTrusted = body.isLeader !== undefined || result && !isReply(result);
+  return isTrusted && result !== undefined ? result : body;
 }
 
 export function isReply({ error }: Result): boolean {

@@ -25,7 +25,6 @@ import { isInstance, isPlainObject } from "../../util/realm.ts";
 import { noop } from "../../util/tasks.ts";
 import {
   CBOR_TYPE,
-  MAX_CANCELS,
   MAX_SHARED_CALLS,
   MAX_SHARED_CBOR_BYTES,
   MAX_SHARED_LENGTH,
@@ -68,18 +67,15 @@ export const EVENT_HEADERS = {
 const CALL = { name: z.string(), input: z.optional(z.unknown()) };
 const KEYED_CALL = { ...CALL, idempotencyKey: z.optional(IDEMPOTENCY_KEY) };
 const SESSION = z.strictObject({ nonce: text(64), afterIndex: wholeNumber(0) });
-const ORDER = z.object({
-  lane: wholeNumber(1),
-  sequence: wholeNumber(0),
-  after: z.optional(text(64)),
-  cancels: z.optional(z.array(SESSION).check(z.maxLength(MAX_CANCELS))),
-});
+const ORDER = z.strictObject({
+  first: wholeNumber(1).check(z.lte(2 ** 48)),
+  after: wholeNumber(0),
+  historyId: z.optional(text(64)),
+}).check(z.refine(({ after, first }) => after < first, "after below first"));
 const HINTS = {
   hints: z.optional(
     z.object({
       acceptsParts: z.optional(z.boolean()),
-      historyId: z.optional(text(64)),
-      order: z.optional(ORDER),
     }),
   ),
 };
@@ -91,13 +87,16 @@ const READ = {
   ...WAIT,
   consistency: z.optional(z.enum(["linearizable", "lease", "stale"])),
 };
-const ONCE = z.union([SESSION, z.literal("prepare")]);
+const ONCE = {
+  once: z.union([SESSION, z.literal("prepare")]),
+  order: z.optional(ORDER),
+};
 const SINGLE = {
   command: z.strictObject({ ...KEYED_CALL, ...WAIT }),
   query: z.strictObject({ ...CALL, ...READ }),
 };
 const SHARED = z.discriminatedUnion("type", [
-  z.strictObject({ ...listOf("command", KEYED_CALL), ...WAIT, once: ONCE }),
+  z.strictObject({ ...listOf("command", KEYED_CALL), ...WAIT, ...ONCE }),
   z.strictObject({ ...listOf("query", CALL), ...READ }),
   z.strictObject({
     ...listOf("live", { ...CALL, seen: z.optional(text(32)) }),
@@ -213,8 +212,14 @@ function parseSingle(json: unknown, type: keyof typeof SINGLE): Fields {
 
 function parseShared(json: unknown, body: string | Uint8Array): Fields {
   const fields = parse<Fields>(SHARED, json);
-  if (fields.type === "live" && fields.calls.every((call) => call === null)) {
-    throw invalid("a live request must contain a query");
+  if (fields.calls.every((call) => call === null)) {
+    throw invalid("it contains no call");
+  }
+  if (typeof fields.once === "object" && fields.order === undefined) {
+    throw new RaftError(
+      "unsupportedProtocol",
+      `${ACTION}: the client is older than the member. Reload or update the client`,
+    );
   }
   if (fields.calls.length === 1) return fields;
   const [limit, unit] = typeof body === "string"
@@ -291,7 +296,7 @@ export function describeOutcome(outcome: CallOutcome): Result {
 export function describeError(
   error: RaftError,
   outcome?: ProposalOutcome,
-): Result {
+): Required<Pick<Result, "error">> {
   return { error: { ...explain(error), outcome } };
 }
 
@@ -321,11 +326,9 @@ export function toStatus({ error }: Result): number {
 export function respondToError(
   error: RaftError,
   outcome?: ProposalOutcome,
-  request?: Request,
 ): Response {
   const result = describeError(error, outcome);
-  const more = request && hasCborBody(request) && { readsCbor: true as const };
-  return respond(toStatus(result), encodeBody({ ...result, ...more }));
+  return respond(toStatus(result), encodeBody(result));
 }
 
 /** Streams server-sent events, and pulls each chunk only on demand. */

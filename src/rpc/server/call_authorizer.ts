@@ -19,10 +19,10 @@ import {
 } from "../../contracts/state_machine.ts";
 import type { BodyReader } from "../../http/body_reader.ts";
 import type { HostAccess } from "../../host/access.ts";
-import { captureContext } from "../../util/async_context.ts";
 import { isInstance } from "../../util/realm.ts";
 import { runWatched } from "../../util/running_call.ts";
-import { type CallDecision, digestJson } from "./admitted_calls.ts";
+import { noop } from "../../util/tasks.ts";
+import { type CallDecision, digestJson, isAdmitted } from "./admitted_calls.ts";
 import { describeError, type Fields, invalid, reviveInput } from "./bodies.ts";
 import { AuthorizeProgress, PendingDecisions } from "./pending_decisions.ts";
 import {
@@ -126,7 +126,7 @@ export class CallAuthorizer {
   readonly #authorize: RpcOptions["authorize"];
   readonly #progress = new AuthorizeProgress();
 
-  /** @param bodies Has the lane for work that needs no credentials. */
+  /** @param bodies Has the queue for work that needs no credentials. */
   constructor(
     host: HostAccess,
     bodies: BodyReader,
@@ -163,15 +163,28 @@ export class CallAuthorizer {
       calls,
       timeoutMs: hasDeadline ? Math.min(timeoutMs, TIMEOUT_MS) : Infinity,
       isStreamable,
-      isOrdered: hints?.order !== undefined,
+      isOrdered: typeof once === "object",
     });
     let hasCaller = false;
-    const start = (at: number): Promise<CallDecision> => {
-      const call = calls[at] as SentCall<unknown>;
+    let opened: Promise<void> | undefined;
+    // All calls get the same answer. Otherwise, later ones could overtake a refused one.
+    const open = () =>
+      opened ??= Promise.resolve(routed.target.open(fields.timeoutMs)).then(
+        (member) => {
+          if (fields.consistency !== "stale") checkStarted(member);
+        },
+      );
+    const start = (at: number, call: SentCall<unknown>) => {
       const startedAt = clock.now();
       const caller = this.#admit(routed, fields, call);
       const decide = (isAnswer: boolean) => {
-        const admission = this.#toAdmission(routed, fields, call, caller)
+        const admission = this.#toAdmission(
+          routed.request,
+          fields,
+          call,
+          caller,
+          open,
+        )
           .catch((error) => {
             thrown.push(error);
             return NOT_AUTHORIZED;
@@ -185,29 +198,25 @@ export class CallAuthorizer {
       );
     };
     // Until one call is admitted, `authorize` starts for one call at a time. An
-    // anonymous request could otherwise put a hundred items in the lane for
+    // anonymous request could otherwise put a hundred items in the queue for
     // unauthenticated work.
-    if (once === "prepare") {
-      let turn = Promise.resolve();
-      // The probe's timer is detached, but `authorize` may need the request's context.
-      const runInRequest = captureContext();
-      pending.probe((at) =>
-        new Promise((resolve) => {
-          turn = turn.then(() =>
-            this.#bodies.admit(() => resolve(runInRequest(() => start(at))))
-          );
-        })
-      );
-      return pending;
-    }
-    for (const [at, call] of calls.entries()) {
-      if (call === null) continue;
-      // Do not await `authorize`, so that the next call can start meanwhile.
-      const work = () => {
-        void start(at);
-      };
-      await (hasCaller ? budget.run(work) : this.#bodies.admit(work));
-    }
+    const startAll = async () => {
+      let isProbing = once === "prepare";
+      for (const [at, call] of calls.entries()) {
+        if (call === null) continue;
+        // Do not await `authorize`, so that the next call can start meanwhile.
+        const work = () => [start(at, call)] as const;
+        const [decision] =
+          await (hasCaller ? budget.run(work) : this.#bodies.admit(work));
+        if (!isProbing) continue;
+        // `prepare` runs no command, so it is enough that its first one is admitted.
+        const first = await decision;
+        if (isAdmitted(first)) return pending.decideRest(first);
+        isProbing = false;
+      }
+    };
+    if (once === "prepare") startAll().catch(noop);
+    else await startAll();
     return pending;
   }
 
@@ -219,28 +228,41 @@ export class CallAuthorizer {
   }
 
   async #toAdmission(
-    { request, target }: RoutedRequest,
+    request: Request,
     fields: Fields,
     { idempotencyKey, input: sent, name }: SentCall<unknown>,
     authorized: Promise<string>,
+    open: () => Promise<void>,
   ): Promise<CallDecision> {
+    let caller: string | undefined;
     try {
-      const caller = await authorized;
-      const member = await target.open(fields.timeoutMs);
-      if (fields.consistency !== "stale") checkStarted(member);
+      caller = await authorized;
+      await open();
       return await this.#host.budget.run(() => {
         if (sent !== undefined && !this.#exposed.get(name)?.schema) {
           throw invalidInput(name, new TypeError(TAKES_NO_INPUT));
         }
-        return { name, input: reviveInput(sent), caller, idempotencyKey };
+        return {
+          name,
+          input: reviveInput(sent),
+          caller: caller as string,
+          idempotencyKey,
+        };
       });
     } catch (error) {
       if (!isRaftError(error)) throw error;
-      if (fields.type !== "command") return describeError(error);
       // An earlier call with the key may have succeeded. `connect` sends its
       // keys in the body, and sets `unknown` itself.
       const hasKey = request.headers.has(KEY_HEADER.name);
-      return describeError(error, hasKey ? "unknown" : "notAppended");
+      const outcome = hasKey ? "unknown" : "notAppended";
+      const result = describeError(
+        error,
+        fields.type === "command" ? outcome : undefined,
+      );
+      const hasThrown = caller === undefined && fields.once &&
+        error.retryable &&
+        error.code !== "unknownCommand";
+      return hasThrown ? { error: { ...result.error, hasThrown } } : result;
     }
   }
 

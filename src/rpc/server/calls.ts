@@ -13,7 +13,7 @@ import {
 import type { NamedCall } from "../../contracts/named_calls.ts";
 import type { MemberId } from "../../core/types.ts";
 import type { SessionProposeOptions } from "../../host/writes/session.ts";
-import type { RemoteBatch, RpcGroup } from "../../host/access.ts";
+import type { RpcGroup } from "../../host/access.ts";
 import type { ReadOptions } from "../../host/options.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
 import { isInstance } from "../../util/realm.ts";
@@ -34,11 +34,6 @@ export type RpcOperation =
   | { readonly type: "remove"; readonly id: MemberId }
   /** A named call without a session. Only its idempotency key deduplicates it. */
   | { readonly type: "command"; readonly command: NamedCall }
-  /** Named calls that share a session. See `LocalGroup.commandsOnce`. */
-  | RemoteBatch & {
-    readonly type: "commands";
-    readonly calls: readonly (NamedCall | null)[];
-  }
   | { readonly type: "commitIndex" }
   | { readonly type: "status" };
 
@@ -65,8 +60,6 @@ async function run(member: AnyGroup, call: Call): Promise<unknown> {
       });
     case "command":
       return await (member as RpcGroup).command(call.command, wait);
-    case "commands":
-      return await (member as RpcGroup).commandsOnce(call.calls, call);
     case "read":
       return await member.read(call.query, { ...call.options, timeoutMs });
     case "remove":

@@ -1,9 +1,9 @@
 /**
  * Holds a request until its predecessor has been proposed, because requests
- * often overtake each other on their way to a member.
+ * often overtake each other on their way to a member, or in `authorize`.
  *
  * This only saves round trips. The order itself is kept by the leader, which
- * runs no chained batch that comes too early.
+ * runs no batch that comes too early.
  *
  * @module
  */
@@ -11,17 +11,20 @@ import type { Clock } from "../../util/clock.ts";
 import { setNewest } from "../../util/maps.ts";
 import { noop } from "../../util/tasks.ts";
 import { sleep, within } from "../../util/timers.ts";
-import { type RequestBody, TIMEOUT_MS } from "../protocol.ts";
+import { TIMEOUT_MS } from "../protocol.ts";
 
 /** A request that successors may wait for. */
 export interface GateTicket {
-  /** Reports that its batch has been proposed. */
+  /** Reports that all its commands have been proposed. */
   readonly pass: () => void;
-  /** Reports that the request has ended, with or without a batch. */
+  /** Reports that the request has ended, whether or not it has passed. */
   readonly end: () => void;
 }
 
-/** How long a request waits for a predecessor that this member has not seen. */
+/**
+ * How long a request waits for a predecessor that this member has not seen, unless
+ * its session advances. It occupies a connection, which that predecessor may need.
+ */
 const MAX_HOLD_MS = 100;
 const POLL_MS = 2;
 /** A response that is never read does not end its ticket. */
@@ -29,39 +32,42 @@ const MAX_TICKETS = 10_000;
 
 export class OrderGate {
   readonly #clock: Clock;
-  /** Resolves when a request in progress has passed, by its nonce. */
+  /** Resolves when a request in progress has passed, by its nonce and last number. */
   readonly #passing = new Map<string, Promise<void>>();
 
   constructor(clock: Clock) {
     this.#clock = clock;
   }
 
-  /** Returns nothing unless the request is part of a lane. */
-  enter({ hints, once }: RequestBody<unknown>): GateTicket | undefined {
-    if (hints?.order === undefined || typeof once !== "object") return;
-    const { nonce } = once;
+  enter(nonce: string, last: number): GateTicket {
+    const key = `${last} ${nonce}`;
     const { promise: passing, resolve: pass } = Promise.withResolvers<void>();
-    setNewest(this.#passing, nonce, passing, MAX_TICKETS);
+    setNewest(this.#passing, key, passing, MAX_TICKETS);
     const end = () => {
       pass();
-      if (this.#passing.get(nonce) === passing) this.#passing.delete(nonce);
+      if (this.#passing.get(key) === passing) this.#passing.delete(key);
     };
     return { end, pass };
   }
 
   /**
-   * @param isApplied Looks for the predecessor in the log, which is all that
-   * this member sees of a request that a load balancer has sent elsewhere.
+   * @param findNewest Reads the session's applied number, which is all that this
+   * member sees of a request that a load balancer has sent elsewhere.
    */
-  async waitFor(nonce: string, isApplied: () => boolean): Promise<void> {
+  async waitFor(
+    nonce: string,
+    number: number,
+    findNewest: () => number,
+  ): Promise<void> {
     const clock = this.#clock;
-    const until = clock.now() + MAX_HOLD_MS;
-    for (;;) {
-      const passing = this.#passing.get(nonce);
+    let [seen, until] = [-1, 0];
+    for (let newest = findNewest(); newest < number; newest = findNewest()) {
+      if (newest > seen) [seen, until] = [newest, clock.now() + MAX_HOLD_MS];
+      if (clock.now() >= until) return;
+      const passing = this.#passing.get(`${number} ${nonce}`);
       if (passing) {
         return await within(passing, TIMEOUT_MS, { clock }).catch(noop);
       }
-      if (isApplied() || clock.now() >= until) return;
       await sleep(POLL_MS, { clock });
     }
   }

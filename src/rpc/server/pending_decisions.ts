@@ -20,6 +20,8 @@ export interface DecidedCalls {
    */
   readonly admissions: readonly CallDecision[];
   readonly isLast: boolean;
+  /** The position of the first call that `authorize` has not decided, if any. */
+  readonly undecidedAt?: number | undefined;
 }
 
 interface DecisionOptions {
@@ -30,7 +32,7 @@ interface DecisionOptions {
   readonly timeoutMs: number;
   /** False if the response must have all results at once. */
   readonly isStreamable: boolean;
-  /** True if the calls must be served together, in one batch after any heartbeats. */
+  /** True if no call may be served before an earlier one. */
   readonly isOrdered: boolean;
 }
 
@@ -103,7 +105,9 @@ export class PendingDecisions {
    * for `authorize`, only for the Raft group and the host's budget.
    */
   #decided = new Map<number, CallDecision | Promise<CallDecision>>();
-  #firstDecidedAt = 0;
+  /** Since when a decided call could be served. */
+  #readyAt: number | undefined;
+  #undecidedAt: number | undefined;
   #wake = noop;
 
   constructor(options: DecisionOptions) {
@@ -120,55 +124,25 @@ export class PendingDecisions {
     if (tookMs >= MAX_LAG_MS) progress.record(this.#arrivedAt, now);
     if (!this.#undecided.delete(at)) return;
     this.#decided.set(at, admission);
-    if (this.#decided.size === 1) this.#firstDecidedAt = now;
-    if (this.#decided.size === 1 || this.#undecided.size === 0) this.#wake();
-  }
-
-  /**
-   * Authorizes calls only until one is admitted. That is enough for a `prepare`
-   * request, because it runs no call, and the next request authorizes all of
-   * them.
-   */
-  probe(authorize: (at: number) => Promise<CallDecision>): void {
-    const { clock, progress } = this.#options;
-    const untried = [...this.#undecided];
-    const tryNext = () => {
-      const at = this.#undecided.size > 0 ? untried.shift() : undefined;
-      if (at === undefined) return clock.clearTimer(timer);
-      authorize(at).then((admission) => {
-        if (isAdmitted(admission)) this.#decideRest(admission);
-        // Each refusal starts two more checks, so that a hundred refusals do
-        // not run one after the other.
-        tryNext();
-        tryNext();
-      });
-    };
-    const onLag = () => {
-      timer = clock.setTimer(onLag, MAX_LAG_MS);
-      // If `authorize` is working through a queue, another check would only
-      // wait in that queue too.
-      const advancedAt = progress.advancedAt(this.#arrivedAt);
-      const isQueued = advancedAt > this.#arrivedAt &&
-        clock.now() - advancedAt < HEARTBEAT_MS;
-      if (!isQueued) tryNext();
-    };
-    let timer = clock.setTimer(onLag, MAX_LAG_MS);
-    tryNext();
+    const isFirst = this.#readyAt === undefined && at < this.#readyEnd;
+    if (isFirst) this.#readyAt = now;
+    if (isFirst || this.#undecided.size === 0) this.#wake();
   }
 
   /** Resolves with the next batch. An empty batch serves as a heartbeat. */
   async take(): Promise<DecidedCalls> {
     if (this.#undecided.size > 0) await this.#waitForBatch();
     const isLast = this.#undecided.size === 0;
-    if (this.#options.isOrdered && !isLast) {
-      return { positions: [], admissions: [], isLast };
-    }
-    const decided = this.#decided;
-    this.#decided = new Map();
+    const end = this.#readyEnd;
+    const decided = [...this.#decided];
+    const ready = new Map(decided.filter(([at]) => at < end));
+    this.#decided = new Map(decided.filter(([at]) => at >= end));
+    this.#readyAt = undefined;
+    const [undecidedAt = this.#undecidedAt] = this.#undecided;
     const admissions = await Promise.all(
-      this.#options.calls.map((_, at) => decided.get(at) ?? null),
+      this.#options.calls.map((_, at) => ready.get(at) ?? null),
     );
-    return { positions: [...decided.keys()], admissions, isLast };
+    return { positions: [...ready.keys()], admissions, isLast, undecidedAt };
   }
 
   /**
@@ -193,17 +167,22 @@ export class PendingDecisions {
     }
   }
 
+  /** The decided calls before this position may be served. */
+  get #readyEnd(): number {
+    const [at = Infinity] = this.#options.isOrdered ? this.#undecided : [];
+    return at;
+  }
+
   async #waitForBatch(): Promise<void> {
-    const { clock, isOrdered, isStreamable, progress, timeoutMs } =
-      this.#options;
+    const { clock, isStreamable, progress, timeoutMs } = this.#options;
     const deadline = this.#arrivedAt + timeoutMs;
     const since = clock.now();
     const isAdvancing = (now: number) =>
       now - progress.advancedAt(this.#arrivedAt) < MAX_STALL_MS;
     for (let now = since; this.#undecided.size > 0; now = clock.now()) {
       let wakeAt = deadline;
-      if (isStreamable && !isOrdered && this.#decided.size > 0) {
-        const dueAt = Math.max(this.#firstDecidedAt, since) + MAX_LAG_MS;
+      if (isStreamable && this.#readyAt !== undefined) {
+        const dueAt = Math.max(this.#readyAt, since) + MAX_LAG_MS;
         if (now >= dueAt) return;
         wakeAt = Math.min(wakeAt, dueAt);
       } else if (isStreamable) {
@@ -212,7 +191,7 @@ export class PendingDecisions {
         wakeAt = Math.min(wakeAt, now + HEARTBEAT_MS);
       }
       if (now >= deadline) {
-        return this.#decideRest(isAdvancing(now) ? STILL_QUEUED : UNDECIDED);
+        return this.decideRest(isAdvancing(now) ? STILL_QUEUED : UNDECIDED);
       }
       let timer: number | undefined;
       await new Promise<void>((resolve) => {
@@ -224,7 +203,13 @@ export class PendingDecisions {
     }
   }
 
-  #decideRest(admission: CallDecision): void {
+  /** Gives all undecided calls the same decision. */
+  decideRest(admission: CallDecision): void {
+    [this.#undecidedAt] = this.#undecided;
+    // The calls that wait for an undecided one share its fate.
+    for (const at of this.#decided.keys()) {
+      if (at > this.#readyEnd) this.#decided.set(at, admission);
+    }
     for (const at of this.#undecided) this.#decided.set(at, admission);
     this.#undecided.clear();
     this.#wake();

@@ -18,7 +18,7 @@ import {
 import type { AnyGroup } from "../../host/raft_group.ts";
 import { checkCopy } from "../../util/copies.ts";
 import { joinBytes } from "../../util/bytes.ts";
-import { type CallDecision, isAdmitted } from "./admitted_calls.ts";
+import { digestJson, isAdmitted, type SessionRange } from "./admitted_calls.ts";
 import {
   checkContentType,
   describeError,
@@ -68,19 +68,13 @@ const NAMED_OPTIONS = z.extend(OPTIONS, {
 /** The limit for all partly uploaded bodies together, unless two need more. */
 export const MAX_UPLOAD_BYTES = 32 << 20;
 
-/** Only a client that reuses a nonce for other calls gets this. */
-const NOT_RUN: Result = {
-  error: {
-    code: "sequenceReused",
-    message: "Cannot run the call: its nonce was already used for other calls",
-  },
-};
-
-interface ParsedRequest {
+interface RequestState {
   readonly target: RpcTarget;
   readonly fields: Fields;
-  /** Present if the request is part of a lane. */
+  /** Present for commands with an order. */
   readonly ticket: GateTicket | undefined;
+  /** The last number of the commands that an earlier part has proposed. */
+  after?: number;
 }
 
 const utf8 = new TextEncoder();
@@ -159,7 +153,10 @@ export class RpcServer {
       const fields = await this.runBeforeAuthorization(() =>
         parseFields(request, sent, isQuery)
       );
-      ticket = this.#gate.enter(fields);
+      const { calls, once, order } = fields;
+      if (order && typeof once === "object") {
+        ticket = this.#gate.enter(once.nonce, order.first + calls.length - 1);
+      }
       const parsed = { target, fields, ticket };
       const thrown: unknown[] = [];
       const pending = await this.#authorizer.admitAll(
@@ -201,14 +198,14 @@ export class RpcServer {
         return respondWithEvents(this.#serveInParts(parsed, first, pending));
       }
       const wantsCbor = request.headers.get("accept") === CBOR_TYPE;
-      const served = await this.#run(parsed, admissions, { caller, wantsCbor });
+      const served = await this.#run(parsed, first, wantsCbor);
       const { status, body } = shapeResponse(fields, served);
       return await this.#host.budget.run(() =>
         this.#large.respond(status, body, caller, wantsCbor)
       );
     } catch (error) {
       if (!isRaftError(error)) throw error;
-      return respondToError(error, outcome, request);
+      return respondToError(error, outcome);
     } finally {
       release?.();
       ticket?.end();
@@ -244,7 +241,7 @@ export class RpcServer {
    * memory.
    */
   async *#serveInParts(
-    request: ParsedRequest,
+    request: RequestState,
     first: DecidedCalls,
     pending: PendingDecisions,
   ): AsyncGenerator<Uint8Array, void> {
@@ -259,33 +256,45 @@ export class RpcServer {
 
   /** Runs admitted calls, after those that must precede them. */
   async #run(
-    { fields, target, ticket }: ParsedRequest,
-    admissions: readonly CallDecision[],
-    { caller, wantsCbor = false }: { caller: string; wantsCbor?: boolean },
+    request: RequestState,
+    { admissions, undecidedAt }: DecidedCalls,
+    wantsCbor = false,
   ): Promise<ResponseBody> {
+    const { fields, target, ticket } = request;
+    const { once, order } = fields;
     const { calls } = await target.open();
-    // Only a lane may cancel, because that writes to the log.
-    const order = ticket && fields.hints?.order;
-    const { after, cancels } = order ?? {};
-    if (after) {
-      await this.#gate.waitFor(after, calls.findRequest(caller, after));
-    }
-    if (cancels) {
-      await Promise.all(
-        cancels.map((session) => calls.cancel(caller, session)),
+    let session: SessionRange | undefined;
+    if (order && typeof once === "object") {
+      const from = admissions.findIndex(isAdmitted);
+      // A command that is still undecided keeps its number, and so do the later ones.
+      const to = undecidedAt ?? admissions.length;
+      const place = {
+        // The log must not reveal the nonce, and a longer name would shrink results.
+        client: digestJson(once.nonce).slice(0, 16),
+        afterIndex: once.afterIndex,
+        first: order.first + from,
+        after: request.after ?? order.after,
+      };
+      session = { from, place, to };
+      await this.#gate.waitFor(
+        once.nonce,
+        place.after,
+        () => calls.findNewest(place),
       );
+      request.after = order.first + to - 1;
     }
     return await this.#host.budget.run(() => {
-      const served = calls.run(admissions, fields, wantsCbor);
-      ticket?.pass();
+      const served = calls.run(admissions, fields, { session, wantsCbor });
+      if (undecidedAt === undefined) ticket?.pass();
       return served;
     });
   }
 
   async #servePart(
-    request: ParsedRequest,
-    { admissions, positions }: DecidedCalls,
+    request: RequestState,
+    decided: DecidedCalls,
   ): Promise<Iterable<Uint8Array> | AsyncIterable<Uint8Array>> {
+    const { admissions, positions } = decided;
     const { budget } = this.#host;
     const toPart = (body: ResponseBody): ResponsePart => {
       const results = positions.map((at) => body.results?.[at] ?? null);
@@ -297,7 +306,7 @@ export class RpcServer {
     const caller = admissions.find(isAdmitted)?.caller;
     if (caller === undefined) return refuse(admissions as (Result | null)[]);
     try {
-      const served = await this.#run(request, admissions, { caller });
+      const served = await this.#run(request, decided);
       return await budget.run(() => {
         const format = request.fields.isCbor ? "typedJson" : "json";
         const json = this.#large.encode(toPart(served), caller, format);
@@ -367,7 +376,7 @@ function shapeResponse(
   body: ResponseBody,
 ): { status: number; body: ResponseBody } {
   const { isLeader, results = [] } = body;
-  const first = results.find((result) => result !== null) ?? NOT_RUN;
+  const first = results.find((result) => result !== null) ?? {};
   const status = toStatus(first);
   if (isSingle || type === "live") return { status, body: first };
   const isServed = isLeader !== undefined;

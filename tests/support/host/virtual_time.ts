@@ -32,6 +32,7 @@ const real = {
 /** One entry for each start that has not been stopped. */
 const users = new Set<VirtualTimeOptions>();
 let uninstall: (() => void) | undefined;
+let current: ManualClock | undefined;
 
 /**
  * Replaces the global timers, `performance.now`, `Date.now` and
@@ -64,8 +65,13 @@ export async function withVirtualTime(
   }
 }
 
+/** Lets virtual time pass at once, as a handler that blocks the thread does. */
+export function spend(ms: number): void {
+  current?.skip(ms);
+}
+
 function install(): () => void {
-  const clock = new ManualClock();
+  const clock = current = new ManualClock();
   clock.skip(Math.ceil(real.now()));
   clock.wallOffset = Date.now() - clock.now();
   const set =

@@ -1,0 +1,145 @@
+/**
+ * Accepts the numbered calls of remote clients, and holds them until they have run.
+ * Limits and metrics apply to each call, as to those of `member.commands`.
+ *
+ * @module
+ */
+import { isOmitted } from "../../codec/batch.ts";
+import { digestValue } from "../../codec/value_hash.ts";
+import { isRaftError, type RaftError } from "../../contracts/errors.ts";
+import { noop } from "../../util/tasks.ts";
+import { PendingCall, PendingCalls } from "../calls/pending_call.ts";
+import type { MemberContext } from "../context/context.ts";
+import type { AppendListener, ProposalWait } from "../writes/proposal.ts";
+import { expired, refusedByLeader } from "../writes/proposal_errors.ts";
+import type { Proposals } from "../writes/proposals.ts";
+import type { OwnSessionLimits } from "../writes/session_limits.ts";
+import {
+  type HeldCall,
+  type HeldOutcome,
+  HeldRequest,
+  type RequestPlace,
+} from "./held_request.ts";
+import { SessionPipeline } from "./session_pipeline.ts";
+
+/** A call that is encoded only if it has yet to run. */
+export interface RemoteCall {
+  readonly caller: unknown;
+  readonly encode: () => Uint8Array;
+}
+
+interface RemoteParts<R> {
+  readonly proposals: Proposals<R>;
+  readonly sessionLimits: OwnSessionLimits;
+}
+
+type AcceptedCall = NonNullable<HeldCall["accepted"]>;
+
+export class RemoteSessions<R> {
+  readonly #context: MemberContext;
+  readonly #parts: RemoteParts<R>;
+  readonly #calls: PendingCalls<AcceptedCall>;
+  /** A session is here only while this member holds one of its requests. */
+  readonly #pipelines = new Map<string, SessionPipeline<R>>();
+
+  constructor(context: MemberContext, parts: RemoteParts<R>) {
+    const { room } = parts.proposals;
+    this.#context = context;
+    this.#parts = parts;
+    this.#calls = new PendingCalls({
+      shedder: room.shedder,
+      onSettled: ({ data }) => room.unreserve(data.length),
+      measured: { kind: "write", engine: context.engine },
+    });
+  }
+
+  get pendingCount(): number {
+    return this.#calls.count;
+  }
+
+  /**
+   * Resolves with the outcome of each call. A call that this member refuses fails
+   * alone, and uses up its number so that later ones can run.
+   */
+  async run(
+    calls: readonly (RemoteCall | null)[],
+    place: RequestPlace,
+    wait: ProposalWait,
+    listener?: AppendListener,
+  ): Promise<HeldOutcome[]> {
+    const held = calls.map((call): HeldCall | null =>
+      call && { owner: digestValue(call.caller) >>> 0 }
+    );
+    const request = new HeldRequest(place, held, {
+      ...wait,
+      isRetryable: true,
+    });
+    request.listener = listener;
+    request.readStored(this.#context.runner);
+    for (const [at, call] of held.entries()) {
+      if (!call || request.outcomes[at] || request.isFull) continue;
+      this.#accept(call, calls[at] as RemoteCall, wait);
+    }
+    const { client } = place;
+    // If nothing here waits for its numbers, another member may yet accept it.
+    if (!this.#pipelines.has(client) && !held.some((call) => call?.accepted)) {
+      return held.map((call, at) => request.outcomes[at] ?? call?.refusal);
+    }
+    const { proposals, sessionLimits } = this.#parts;
+    const pipeline = this.#pipelines.getOrInsertComputed(
+      client,
+      () => new SessionPipeline(this.#context, proposals),
+    );
+    sessionLimits.announce(wait);
+    pipeline.add(request);
+    await request.ended.promise;
+    if (this.#pipelines.get(client)?.requests.length === 0) {
+      this.#pipelines.delete(client);
+    }
+    // A call that was left out for its size may have run.
+    const error = request.isFull ? undefined : request.error as RaftError;
+    return held.map((call, at) =>
+      this.#settle(call, request.outcomes[at] ?? error)
+    );
+  }
+
+  expire(now: number): void {
+    const toError = () => expired({ isNotAppended: false }, this.#context);
+    if (!this.#calls.expire(now, toError)) return;
+    for (const pipeline of this.#pipelines.values()) pipeline.advance();
+  }
+
+  /** Its requests end when the member has rejected their batches. */
+  stop(): void {
+    this.#calls.stop(() => this.#context.stopError("unknown"));
+  }
+
+  #accept(call: HeldCall, { encode }: RemoteCall, wait: ProposalWait): void {
+    const { room } = this.#parts.proposals;
+    try {
+      const data = encode();
+      const refusal = room.reserveBatched(data.length, wait);
+      if (refusal !== null) throw refusal;
+      const ticket = room.shedder.admit(wait.deadline);
+      const pending = new PendingCall<void>(wait, noop, noop);
+      this.#calls.add(call.accepted = Object.assign(pending, { data, ticket }));
+    } catch (error) {
+      call.refusal = error as RaftError;
+      this.#calls.refuse(error).catch(noop);
+    }
+  }
+
+  #settle(call: HeldCall | null, outcome: HeldOutcome): HeldOutcome {
+    const { accepted } = call ?? {};
+    if (accepted === undefined) return outcome;
+    if (isRaftError(outcome)) this.#calls.reject(accepted, outcome);
+    else if (!outcome || isOmitted(outcome)) this.#calls.withdraw(accepted);
+    else if (outcome.refused === undefined) {
+      this.#calls.resolve(accepted, undefined);
+    } else {this.#calls.fail(
+        accepted,
+        refusedByLeader(outcome.refused, outcome),
+      );}
+    return outcome;
+  }
+}

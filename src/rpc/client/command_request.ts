@@ -1,0 +1,268 @@
+/**
+ * One request with commands, and its retries. Its commands keep their numbers in
+ * all copies, so that each runs at most once.
+ *
+ * @module
+ */
+import {
+  copyError,
+  isRaftError,
+  MIN_FENCE_MS,
+  RaftError,
+} from "../../contracts/errors.ts";
+import type { LogIndex } from "../../core/types.ts";
+import { addCount } from "../../util/maps.ts";
+import type { ResponseBody } from "../protocol.ts";
+import type { Answer, Attempt, Failure } from "./failover.ts";
+import {
+  lengthOf,
+  type ReadResponse,
+  type RemoteCall,
+  type RequestContext,
+  SharedRequest,
+  toLocalFailure,
+} from "./shared_request.ts";
+
+/** What a request needs from its session. */
+export interface SessionPlace {
+  readonly nonce: string;
+  /** The number of its first command. */
+  readonly first: number;
+  /** Returns the last number of the request that must run before it, or 0. */
+  readonly findPredecessor: () => number;
+  /** Lets later requests go ahead, although this one is still retried. */
+  readonly release: () => void;
+}
+
+/** A committed index, and the log that it belongs to. */
+interface SessionAnchor {
+  readonly index: LogIndex;
+  readonly historyId: string | undefined;
+}
+
+/** `prepare` includes the inputs only if they fit in about one packet. */
+const SMALL_LENGTH = 1_500;
+
+export class CommandRequest extends SharedRequest {
+  /** True if the session has run its last number, so that no late copy can run. */
+  isRecorded = false;
+  readonly #place: SessionPlace;
+  #anchor: SessionAnchor | undefined;
+  #ending: AbortController | undefined;
+  /** Why each command has failed in an attempt, by the error of that attempt. */
+  readonly #failures = new Map<unknown, Map<number, Failure>>();
+  /** Number of attempts that might have run a command. */
+  #sentCount = 0;
+  #sentAt = 0;
+  /** For each position, the attempts that a moving group has proved not to have run. */
+  readonly #fencedCounts = new Map<number, number>();
+
+  constructor(
+    context: RequestContext,
+    calls: readonly RemoteCall[],
+    place: SessionPlace,
+  ) {
+    super(context, calls);
+    this.#place = place;
+  }
+
+  /** Settles every command, unless it is handed back or interrupted. Never rejects. */
+  async run(): Promise<void> {
+    const { historyId, recentIndex: index } = this.context.sessions;
+    try {
+      this.#anchor ??= index === undefined
+        ? await this.exchange(
+          "prepare",
+          (attempt) => this.#prepare(attempt).catch(toLocalFailure),
+        )
+        : { historyId, index };
+      await this.exchange(
+        "write",
+        (attempt) =>
+          this.#write(attempt).catch((error) =>
+            // If another attempt may have run a command, the caller needs its outcome.
+            this.#sentCount > 1 ? Promise.reject(error) : toLocalFailure(error)
+          ),
+        this.#ending = new AbortController(),
+      );
+    } catch (error) {
+      this.fail(error);
+    }
+  }
+
+  /** Ends the attempts, because they name a predecessor that may never run. */
+  interrupt(): void {
+    this.#ending?.abort();
+  }
+
+  /** Rejects the open commands. */
+  fail(thrown: unknown): void {
+    // The error can be that of any attempt, or a copy with another outcome.
+    const failures = this.#failures.get(thrown) ??
+      this.#failures.get(Object(thrown).cause);
+    this.calls.forEach((call, at) => {
+      const error = failures?.get(at)?.error ?? thrown;
+      if (call) rejectCommand(this.take(at), error, this.#sentCount > 0);
+    });
+  }
+
+  /** @param omitsInputs Sends only the names, to avoid uploading the inputs twice. */
+  async #prepare(
+    attempt: Attempt,
+    omitsInputs = lengthOf(this.openCalls) > SMALL_LENGTH,
+  ): Promise<Answer<SessionAnchor>> {
+    const names = this.calls.map((call) => call && { name: call.sent.name });
+    const failures = new Map<number, Failure>();
+    const last = await this.post(
+      attempt,
+      { type: "command", once: "prepare", ...omitsInputs && { calls: names } },
+      (part) => omitsInputs || this.#settle(part, failures),
+    );
+    const { body: { historyId, index, isLeader, results = [] }, status } = last;
+    // With several results, the HTTP status describes only the first one.
+    const isBusy = (status === 429 || status > 500) && results.length <= 1;
+    if (!omitsInputs || isBusy) this.#settle(last, failures);
+    // A refusal may only mean that `authorize` needs the input.
+    else if (index === undefined) return await this.#prepare(attempt, false);
+    const value = { historyId, index: index ?? 0 };
+    // One admitted call is enough.
+    const failure = index === undefined && this.#toFailure(last, failures);
+    return failure || { value, leader: isLeader ? attempt.address : undefined };
+  }
+
+  async #write(attempt: Attempt): Promise<Answer<void>> {
+    const { findPredecessor, first, nonce } = this.#place;
+    const { historyId, index: afterIndex } = this.#anchor as SessionAnchor;
+    const order = { first, after: findPredecessor(), historyId };
+    const failures = new Map<number, Failure>();
+    let isHandedBack = false;
+    const settle = (part: ReadResponse) => {
+      this.#observe(part.body);
+      isHandedBack ||= [...part.outcomes.values()].includes(null);
+      this.#settle(part, failures);
+    };
+    this.#sentCount++;
+    this.#sentAt = this.context.http.clock.now();
+    const once = { nonce, afterIndex };
+    const last = await this.post(
+      attempt,
+      { type: "command", once, order },
+      settle,
+    );
+    settle(last);
+    const leader = last.body.isLeader ? attempt.address : undefined;
+    // A command that is handed back must not fail with another one's error.
+    const failure = !isHandedBack && this.#toFailure(last, failures);
+    return failure || { value: undefined, leader };
+  }
+
+  #observe({ historyId, newest = 0, restoredThrough }: ResponseBody): void {
+    this.isRecorded ||= newest >= this.#place.first + this.calls.length - 1;
+    if (restoredThrough === undefined || this.#anchor === undefined) return;
+    // The index may be ahead of the new log. The start of that log precedes every
+    // copy of this request there, which a recent index might not.
+    const index = Math.min(this.#anchor.index, restoredThrough);
+    this.#anchor = { historyId, index };
+  }
+
+  /** @param failures Receives why each remaining command needs another attempt. */
+  #settle(
+    { body: { newest = 0 }, outcomes }: ReadResponse,
+    failures: Map<number, Failure>,
+  ): void {
+    for (const [at, outcome] of outcomes) {
+      if (outcome === null) continue;
+      if (!("isFinal" in outcome)) {
+        if (this.#anchor) this.take(at).resolve(outcome);
+      } else if (outcome.isFinal) this.take(at).reject(outcome.error);
+      else {
+        const error = this.#checkOutcome(at, outcome.error);
+        // Its number is used up, and no earlier attempt has left a result.
+        const isSkipped = this.#place.first + at <= newest &&
+          this.#sentCount === 1 && !this.calls[at]?.hasThrown;
+        if (error.retryable && !isSkipped) {
+          failures.set(at, { ...outcome, error });
+        } else rejectCommand(this.take(at), error);
+      }
+    }
+  }
+
+  /** Returns why the attempt has failed, if any command needs another one. */
+  #toFailure(
+    { status }: ReadResponse,
+    failures: Map<number, Failure>,
+  ): Failure | undefined {
+    const [failure] = failures.values();
+    if (failure === undefined) return;
+    this.#failures.set(failure.error, failures);
+    // An exception of `authorize` concerns only its own command.
+    const hasThrown =
+      status === 500 && isRaftError(failure.error, "unreachable") ||
+      this.openCalls.every(({ hasThrown }) => hasThrown);
+    if (hasThrown) this.#place.release();
+    return failure;
+  }
+
+  /**
+   * Returns an error with the outcome that one response can prove. Browsers and
+   * proxies may repeat a request without the client's knowledge, and the
+   * duplicate is sure to fail only if the call itself is unacceptable.
+   */
+  #checkOutcome(at: number, error: RaftError): RaftError {
+    const { code } = error;
+    // Without an index, later commands begin with `prepare`, which cannot run them.
+    if (code === "sessionExpired" || code === "groupMoving") {
+      this.context.sessions.forget();
+    }
+    // A fenced member that is being deleted refuses with another code.
+    const isFenced = error.outcome === "notAppended" &&
+      (code === "groupMoving" ||
+        code === "stopped" && this.#fencedCounts.has(at));
+    if (isFenced && this.#sentCount > 0) addCount(this.#fencedCounts, at, 1);
+    // All members of a group must have the same `maxEntryBytes`, so a duplicate
+    // fails too. That is not true of a proxy's limit, which has no outcome.
+    const isUnacceptable = error.outcome === "notAppended" &&
+      (code === "invalidCommand" || code === "tooLarge");
+    const isRefused = this.#sentCount === 0 ||
+      code === "groupMoved" && this.#hasMissedGroup(at) ||
+      this.#sentCount === 1 && isUnacceptable;
+    return copyError(error, { outcome: isRefused ? "notAppended" : "unknown" });
+  }
+
+  /**
+   * Returns true if a call cannot have run before its group moved away: the fenced
+   * group has refused all earlier attempts, or the only attempt came after the fence.
+   */
+  #hasMissedGroup(at: number): boolean {
+    const fencedCount = this.#fencedCounts.get(at) ?? 0;
+    const tookMs = this.context.http.clock.now() - this.#sentAt;
+    return this.#sentCount === fencedCount + 1 &&
+      (fencedCount > 0 || tookMs < MIN_FENCE_MS);
+  }
+}
+
+/**
+ * A command with a key has the outcome `unknown` even if it was not sent, because
+ * only the leader can tell that no earlier call with that key has succeeded.
+ */
+export function rejectCommand(
+  { reject, sent }: Pick<RemoteCall, "reject" | "sent">,
+  error: unknown,
+  wasSent = false,
+): void {
+  const isUnknown = wasSent || sent.idempotencyKey !== undefined;
+  reject(
+    isUnknown && isRaftError(error)
+      ? copyError(error, { outcome: "unknown" })
+      : error,
+  );
+}
+
+/** Returns the error of a command that has not got its turn. */
+export function waitedTooLong(): RaftError {
+  return new RaftError(
+    "timeout",
+    "Cannot send the command in order: its time has run out while it waited for an earlier one",
+    { outcome: "notAppended" },
+  );
+}
