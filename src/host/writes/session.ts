@@ -229,6 +229,7 @@ export class MemberSession<C, R> implements Session<C, R> {
       deadline,
       forward,
       signal,
+      hasOnlySignal: signal !== undefined && options.timeoutMs === undefined,
       onAppended,
       isRetryable: true,
     };

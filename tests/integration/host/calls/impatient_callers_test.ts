@@ -179,9 +179,11 @@ describe("Callers that abort do not defeat load shedding", () => {
     it(`for ${path}`, () =>
       withSeed(seed, async (world) => {
         const caller = await start(world);
-        const patienceMs = 1_500 + drawFrom(seed)(1_000);
-        const call = () => caller({ signal: abortAfter(world, patienceMs) });
-        const tally = await load(world, 2, 25, call);
+        const abortMs = 1_500 + drawFrom(seed)(1_000);
+        const call = () => caller({ signal: abortAfter(world, abortMs) });
+        // A host needs longer than a group to tell that it is overloaded.
+        const seconds = path.startsWith("scattered") ? 40 : 25;
+        const tally = await load(world, 2, seconds, call);
         assert(tally.goodput > 0.7, JSON.stringify(tally));
         const { failed, refused } = await load(world, 0.7, 10, call);
         assertEquals([failed, refused], [0, 0]);
@@ -244,6 +246,153 @@ describe("A host with many groups", () => {
       assertEquals([failed, refused], [0, 0]);
       await run(world, loops);
     }));
+});
+
+/** The ways in which a caller gives up on a group that is in trouble. */
+const TROUBLES: Record<string, (world: World) => WaitOptions> = {
+  "aborts": (world) => ({ signal: abortAfter(world, 1_000) }),
+  "timeouts": () => ({ timeoutMs: 1_000 }),
+  "long waits": () => ({ timeoutMs: 60_000 }),
+};
+
+describe("The trouble of a few groups refuses nothing in the others", () => {
+  for (const [name, giveUp] of Object.entries(TROUBLES)) {
+    for (const seed of [1, 2, 3, 4]) {
+      it(`for ${name}, seed ${seed}`, () =>
+        withSeed(seed, async (world) => {
+          const draw = drawFrom(seed);
+          const call = (member: TestGroup, options: WaitOptions) =>
+            seed % 2 === 0
+              ? member.propose("a", options)
+              : member.read(null, options);
+          const troubledCount = 1 + draw(4);
+          const stuckMs = 2_000 + draw(6_000);
+          const [queued, ...members] = await startGroups(world, [
+            serialWork(world),
+            ...Array(troubledCount).fill(() => delay(world, stuckMs)),
+            ...Array(40).fill(() => delay(world, 100 + draw(200))),
+          ]);
+          const troubled = members.splice(0, troubledCount);
+          const endsAt = world.clock.now() + 20_000;
+          const trouble = async (member: TestGroup) => {
+            const calls = [];
+            while (world.clock.now() < endsAt) {
+              for (let left = draw(4) ? 1 : draw(300); left > 0; left--) {
+                calls.push(call(member, giveUp(world)).catch(() => {}));
+              }
+              await delay(world, draw(1_000));
+            }
+            await Promise.all(calls);
+          };
+          const loop = async (member: TestGroup) => {
+            while (world.clock.now() < endsAt) {
+              await call(member, { timeoutMs: 1_000 });
+            }
+          };
+          const { signal } = new AbortController();
+          const patient = offer(world, {
+            call: () => call(present(queued), { signal, timeoutMs: 60_000 }),
+            costMs: COST_MS,
+            durationMs: 10_000,
+            factor: 2,
+          });
+          const loops = [...troubled.map(trouble), ...members.map(loop)];
+          await run(world, Promise.all(loops));
+          const { failed, refused } = await run(world, patient);
+          assertEquals([failed, refused], [0, 0]);
+        }));
+    }
+  }
+
+  it("for calls that have only a signal", () =>
+    withSeed(1, async (world) => {
+      const works = [serialWork(world), serialWork(world)];
+      const [busy, other] = await startGroups(world, works);
+      const impatient = offer(world, {
+        call: () =>
+          present(busy).propose("a", { signal: abortAfter(world, 1_000) }),
+        costMs: COST_MS,
+        durationMs: 20_000,
+        factor: 2,
+      });
+      await run(world, delay(world, 12_000));
+      const { signal } = new AbortController();
+      const call = () => present(other).propose("a", { signal });
+      const { failed, refused } = await load(world, 2, 3, call);
+      assertEquals([failed, refused], [0, 0]);
+      assert((await run(world, impatient)).refused > 0);
+    }));
+});
+
+describe("A signal that never aborts causes no refusal", () => {
+  const { signal } = new AbortController();
+
+  for (const [seed, [path, start]] of Object.entries(PATHS).entries()) {
+    it(`of ${path} during peaks that the group can serve`, () =>
+      withSeed(seed, async (world) => {
+        const caller = await start(world);
+        const draw = drawFrom(seed);
+        const call = () => caller({ signal });
+        const steady = { call, costMs: COST_MS, durationMs: 24_000 };
+        const tallies = [offer(world, { ...steady, factor: 0.5 })];
+        for (let count = 0; count < 2; count++) {
+          const durationMs = 10 + draw(2_500);
+          const factor = (2_000 + draw(1_500)) / durationMs;
+          tallies.push(offer(world, { ...steady, durationMs, factor }));
+          await run(world, delay(world, 12_000));
+        }
+        for (const tally of await run(world, Promise.all(tallies))) {
+          assertEquals([tally.failed, tally.refused], [0, 0]);
+        }
+      }));
+  }
+
+  for (const pause of ["an election", "a stall of the disks"]) {
+    for (const seed of [1, 2, 3]) {
+      it(`because of ${pause}, seed ${seed}`, () =>
+        withSeed(seed, async (world) => {
+          const draw = drawFrom(seed);
+          const { follower, leader } = await startGroup(world);
+          const session = follower.session();
+          const tally = offer(world, {
+            call: () => session.propose("a", { signal }),
+            costMs: COST_MS,
+            durationMs: 20_000,
+            factor: 0.8,
+          });
+          await run(world, delay(world, 5_000 + draw(2_000)));
+          if (pause === "an election") await world.crash(leader.id);
+          else {
+            for (const { disk } of world.places) disk.hold = true;
+            await world.advance(1_500 + draw(1_500));
+            for (const { disk } of world.places) disk.release();
+          }
+          const { failed, refused } = await run(world, tally);
+          assertEquals([failed, refused], [0, 0]);
+        }));
+    }
+  }
+});
+
+describe("A call that states its timeout is judged by it alone", () => {
+  for (const [seed, [path, start]] of Object.entries(PATHS).entries()) {
+    if (path.startsWith("remote")) continue;
+    it(`for ${path} with a signal, while others abort`, () =>
+      withSeed(seed, async (world) => {
+        const caller = await start(world);
+        const impatient = offer(world, {
+          call: () => caller({ signal: abortAfter(world, 1_500) }),
+          costMs: COST_MS,
+          durationMs: 12_000,
+          factor: 2,
+        });
+        const { signal } = new AbortController();
+        const call = () => caller({ signal, timeoutMs: 60_000 });
+        const { failed, refused } = await load(world, 0.2, 12, call);
+        assertEquals([failed, refused], [0, 0]);
+        assert((await run(world, impatient)).refused > 0);
+      }));
+  }
 });
 
 describe("A live query", () => {

@@ -9,6 +9,9 @@ import type { Mutant } from "../mutant.ts";
 const PROPOSALS = "src/host/writes/proposals.ts";
 
 const BANK_TESTS = ["tests/integration/simulator/runs/bank_test.ts"];
+const IMPATIENT_TESTS = [
+  "tests/integration/host/calls/impatient_callers_test.ts",
+];
 const PROPOSAL_TESTS: readonly string[] = [
   "tests/unit/host/writes/proposals_test.ts",
   "tests/unit/host/writes/outcomes_test.ts",
@@ -25,8 +28,38 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
       find: `Math.min(askedMs, this.timeoutMs)`,
       replace: `askedMs`,
     }, {
-      find: `patience.ms(now), this.timeoutMs);`,
-      replace: `patience.ms(now));`,
+      find: `Math.min(deadline - now, this.timeoutMs);`,
+      replace: `deadline - now;`,
+    }],
+  },
+  {
+    id: "signal-shortens-stated-timeout",
+    hazard: "H36",
+    what: "a call that states its timeout is refused because of its signal",
+    tests: IMPATIENT_TESTS,
+    patches: [{
+      find: `hasOnlySignal = signal !== undefined && timeoutMs === undefined;`,
+      replace: `hasOnlySignal = signal !== undefined;`,
+    }],
+  },
+  {
+    id: "signal-is-always-short",
+    hazard: "H36",
+    what: "a brief peak refuses calls whose signal never aborts",
+    tests: IMPATIENT_TESTS,
+    patches: [{
+      find: `now < this.#endsAt ? Math.min(leftMs, SIGNAL_TIMEOUT_MS) : leftMs`,
+      replace: `Math.min(leftMs, SIGNAL_TIMEOUT_MS)`,
+    }],
+  },
+  {
+    id: "one-queue-fills-host",
+    hazard: "H36",
+    what: "the queue of one group makes the host refuse calls of the others",
+    tests: IMPATIENT_TESTS,
+    patches: [{
+      find: `counts.sort((a, b) => a - b).at(-MIN_WAITING_GROUPS) ?? 1`,
+      replace: `Infinity`,
     }],
   },
   {
