@@ -121,7 +121,7 @@ export class BackupSeries {
     const { clock, everyMs, to } = this.#settings;
     return typeof to !== "function" && !isWitness(member) &&
       member.status().leader !== null &&
-      clock.now() - this.#startedAt >= patienceOf(member) * everyMs;
+      clock.now() - this.#startedAt >= gracePeriodsOf(member) * everyMs;
   }
 
   /**
@@ -220,7 +220,7 @@ export class BackupSeries {
     period: number,
   ): boolean {
     const { historyId, role } = member.status();
-    const since = period - patienceOf(member);
+    const since = period - gracePeriodsOf(member);
     const isCovered = role !== "leader" &&
       parseBackupNames(names).some((other) =>
         other.historyId === historyId && this.#periodAt(other.atMs) >= since &&
@@ -274,7 +274,7 @@ export class BackupSeries {
  * backups. Each has its own number, so that only one stands in for the leader at
  * a shared destination.
  */
-function patienceOf(member: AnyGroup): number {
+function gracePeriodsOf(member: AnyGroup): number {
   const { id, members } = member.status();
   return 1 + members.filter((other) => other.id < id).length;
 }
