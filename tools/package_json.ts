@@ -38,7 +38,7 @@ export function commonFields(): object {
     keywords: ["raft", "consensus", "replication", "distributed-systems"],
     license: manifest.license,
     type: "module",
-    engines: { node: ">=26.1.0" },
+    engines: { bun: ">=1.5.0", node: ">=26.1.0" },
     dependencies,
     // Share the application's Hono.
     peerDependencies: { hono: `^${OLDEST_HONO} || ${hono}` },

@@ -48,7 +48,6 @@ jobs:
           - { task: test, os: windows-2025 }
           - { task: "test:integration", deno: 2.9.5 }
           - { task: "test:integration", deno: latest }
-          - { task: "verify bun:tests", bun: 1.4.0 }
           - { task: "verify bun:tests", bun: latest }
           - { task: "verify node:tests", node: 26.1.0 }
           - { task: "verify node:tests", node: latest }

@@ -285,7 +285,7 @@ describe("The npm package", () => {
     assertStringIncludes(run("node", "errors.mjs"), "HandlerError");
   });
 
-  it("keeps running inside expect().rejects, even on the oldest supported Bun", () => {
+  it("keeps running inside Bun's expect().rejects", () => {
     const test = `
       import { expect } from "bun:test";
       import { defineMachine } from "@balsa/raft";
@@ -305,7 +305,6 @@ describe("The npm package", () => {
     `;
     writeFileSync(join(project, "rejects.test.js"), test);
     run(findBun(), "test", "./rejects.test.js");
-    run("npx", "-y", "bun@1.4.0", "test", "./rejects.test.js");
   });
 
   it("uses the Hono of the application", () => {

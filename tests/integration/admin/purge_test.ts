@@ -72,13 +72,9 @@ it("a purge names a member that restarts meanwhile", () =>
     );
   }));
 
-it("the last step purges a member that has restarted, or knows no steps", () =>
+it("the last step purges a member that has restarted", () =>
   withHosts(3, async (hosts) => {
     const all = await hosts.startAll();
-    const earlier = present(all[1]).host;
-    const respond = earlier.respond.bind(earlier);
-    earlier.respond = (name, responder) =>
-      name.endsWith(".purgeStep") ? () => {} : respond(name, responder);
     const [app] = all.map(({ host }) => adminApp(host, { token: TOKEN }));
     const run = async (step: string) => {
       const { json } = await call(present(app), "POST /purge", { step });

@@ -211,13 +211,3 @@ it("balsa purge finishes the prepared groups although another one fails", () =>
       "finish first",
     ]);
   }));
-
-it("balsa purge runs one whole purge per group on a member that knows no steps", () =>
-  purgeWith((one) => one.startsWith("whole") ? 200 : 400, (ran, requests) => {
-    assertEquals([ran.code, ran.out.split("\n").length], [0, 3]);
-    assertEquals(requests.filter((one) => !one.startsWith("prepare")), [
-      "whole a",
-      "whole b",
-      "whole first",
-    ]);
-  }));

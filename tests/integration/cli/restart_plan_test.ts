@@ -74,12 +74,6 @@ describe("balsa restart-plan", () => {
     assertEquals([code, err], [0, "waiting: reserved"]);
   });
 
-  it("follows the plan of a release without reservations", async () => {
-    const error = { code: "wrongMethod", message: "only GET" };
-    const ran = await run("restart-plan 2", planWith(null), [405, { error }]);
-    assertEquals([ran.code, ran.err], [0, ""]);
-  });
-
   it("waits for any member if --wait is given without one", async () => {
     const replies = [planWith("no leader"), planWith(null)];
     const { code, err } = await run("restart-plan --wait 1m", ...replies);

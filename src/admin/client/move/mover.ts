@@ -170,7 +170,7 @@ class Mover {
   async #copy(plan: MovePlan): Promise<void> {
     const { copy, destination, id, progress, sleep, source } = this.#options;
     // Preempt only once, so that two slow movers cannot take turns forever. If it
-    // fails, as on an earlier release, a dead mover's upload times out instead.
+    // fails, a dead mover's upload times out instead.
     if (plan.id !== id) await destination("preempt", plan).catch(noop);
     while ((await this.#ask("inspect", plan)).verdict === "awaited") {
       progress("fencing the group");
