@@ -10,6 +10,7 @@
  */
 import type { MemberId } from "../../../../src/core/types.ts";
 import type { AnyGroup } from "../../../../src/host/raft_group.ts";
+import { hasParts } from "../../../../src/rpc/client/http.ts";
 import type { FeedPipe } from "../../../../src/rpc/server/feeds.ts";
 import { CBOR_TYPE } from "../../../../src/rpc/protocol.ts";
 import { RpcServer } from "../../../../src/rpc/server/server.ts";
@@ -20,10 +21,12 @@ import type { SimProcess } from "../../../../src/simulator/platform/process.ts";
 import type { SimGroup } from "../../../../src/simulator/world/group.ts";
 import type { SimMember } from "../../../../src/simulator/world/member.ts";
 import { noop } from "../../../../src/util/tasks.ts";
+import { sleep } from "../../../../src/util/timers.ts";
 import type { RemoteMark } from "../marks.ts";
 import { CARD_QUERIES } from "./cards.ts";
 import { identify, USER_HEADER } from "./remote_checks.ts";
 import type { RemoteTraffic } from "./remote_traffic.ts";
+import { relayParts } from "./response_parts.ts";
 import { bodyOf, bytesOf } from "../../rpc/requests.ts";
 
 export const BALANCER = "http://balancer";
@@ -33,6 +36,10 @@ const FAULT_RATE = 0.06;
 const MAX_DELAY_MS = 6_000;
 /** Probability that one run of a member does not expose a name. */
 const HIDDEN_RATE = 0.15;
+/** The time of a message that has no fault, without its jitter. */
+const DISTANCES_MS = [0, 0, 25, 100];
+/** Limits the time of a slow `authorize`. The longest makes the client hedge. */
+const MAX_AUTHORIZE_MS = [20, 200, 200, 4_000];
 const AUTHORIZE_FAILURE = new Error("The user database is down");
 
 interface NetworkParts {
@@ -49,6 +56,7 @@ export class HttpNetwork {
   readonly #marks: MarkCounter<RemoteMark>;
   readonly #random: SimRandom;
   readonly #traffic: RemoteTraffic;
+  readonly #distanceMs: number;
   /** One for each run of a member, and another one after the faults. */
   readonly #servers = new WeakMap<object, RpcServer>();
   readonly #calmServers = new WeakMap<object, RpcServer>();
@@ -58,6 +66,7 @@ export class HttpNetwork {
     this.#marks = marks;
     this.#random = random;
     this.#traffic = traffic;
+    this.#distanceMs = random.pick(DISTANCES_MS);
   }
 
   readonly fetch = (url: string, init: RequestInit): Promise<Response> =>
@@ -72,6 +81,10 @@ export class HttpNetwork {
       const receive = async (response: Response) => {
         const { headers, status } = response;
         if (attempt === undefined && response.ok) return resolve(response);
+        if (hasParts(response)) {
+          attempt?.ended();
+          return resolve(response);
+        }
         const bytes = new Uint8Array(await response.arrayBuffer());
         // A member that has served a call responds in CBOR.
         attempt?.ended(
@@ -90,12 +103,16 @@ export class HttpNetwork {
       };
       const send = () => {
         const member = this.#route(url);
-        const respond = (response: Response | undefined) =>
+        const respond = (sent: Response | undefined) => {
+          const response = attempt && sent && hasParts(sent)
+            ? this.#relay(member, sent)
+            : sent;
           this.#transmit(reset, () => {
             if (response === undefined) return reset();
             this.lastSender = member.id;
             void receive(response);
           });
+        };
         // A process that resumes runs each callback in an event of its own.
         const arrive = () =>
           member.handle === undefined ? reset() : member.host.process
@@ -155,11 +172,24 @@ export class HttpNetwork {
 
   #transmit(reset: () => void, deliver: () => void): void {
     const random = this.#random;
-    const delayMs = random.below(
+    const delayMs = this.#distanceMs + random.below(
       this.#isFaulty(FAULT_RATE) ? MAX_DELAY_MS : 20,
     );
     if (!this.#isFaulty(2 * FAULT_RATE)) this.#later(delayMs, deliver);
     else if (random.chance(0.8)) this.#later(delayMs, reset);
+  }
+
+  #relay({ host: { process }, id }: SimMember, response: Response): Response {
+    this.#marks.hit("remoteAnsweredInParts");
+    return relayParts(response, {
+      process,
+      time: this.#group.time,
+      drawDelay: () =>
+        this.#isFaulty(FAULT_RATE)
+          ? undefined
+          : this.#distanceMs + this.#random.below(20),
+      onDelivery: () => this.lastSender = id,
+    });
   }
 
   #later(delayMs: number, run: () => void): void {
@@ -188,7 +218,7 @@ export class HttpNetwork {
   }
 
   /** Servers differ in what they admit, and so do the copies of a request. */
-  #serverOf({ handle }: SimMember): RpcServer | undefined {
+  #serverOf({ handle, host: { process } }: SimMember): RpcServer | undefined {
     const commands = Object.keys(handle?.commands ?? {});
     // Witnesses have no commands.
     if (handle === undefined || commands.length === 0) return undefined;
@@ -205,8 +235,14 @@ export class HttpNetwork {
         ]
           .filter(() => !this.#isFaulty(HIDDEN_RATE)).concat("$watch"),
         authorize: ({ name, request }) => {
-          if (this.#isFaulty(FAULT_RATE)) throw AUTHORIZE_FAILURE;
-          return identify(`${request.headers.get(USER_HEADER)}`, name);
+          const throws = this.#isFaulty(FAULT_RATE);
+          const decide = () => {
+            if (throws) throw AUTHORIZE_FAILURE;
+            return identify(`${request.headers.get(USER_HEADER)}`, name);
+          };
+          if (!this.#isFaulty(FAULT_RATE)) return decide();
+          const ms = this.#random.below(this.#random.pick(MAX_AUTHORIZE_MS));
+          return sleep(ms, { clock: process }).then(decide);
         },
       });
     servers.set(handle, server);

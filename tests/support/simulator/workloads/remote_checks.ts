@@ -33,7 +33,7 @@ import { getOrAdd } from "../../../../src/util/maps.ts";
 
 export const USER_HEADER = "user";
 export const USERS: readonly string[] = ["ada", "bob", "guest"];
-/** Only her acknowledged commands are ordered, and only within each identity. */
+/** Her commands have two identities. */
 const MIXED_USER = "ada";
 
 /** What the leader has made of a call, and the entry that says so. */
@@ -55,7 +55,8 @@ export function identify(user: string, name: string): string | undefined {
 export class RemoteChecks {
   readonly #commands: CommandChecks;
   readonly #byTag = new Map<unknown, RemoteCommand>();
-  readonly #orders = new Map<string | undefined, CallOrder>();
+  /** By user, because equal headers are ordered whatever their identities are. */
+  readonly #orders = new Map<string, CallOrder>();
 
   constructor(commands: CommandChecks) {
     this.#commands = commands;
@@ -71,12 +72,8 @@ export class RemoteChecks {
   ): RemoteCommand {
     const caller = identify(user, call.name);
     const tracked = this.#commands.track({ ...call, caller }, key);
-    const order = getOrAdd(this.#orders, caller, () => new CallOrder());
-    const isMixed = user === MIXED_USER;
-    if (!isMixed) tracked.order = order;
-    const command = new RemoteCommand(tracked, earlier, () => {
-      if (isMixed) order.add(tracked);
-    });
+    tracked.order = getOrAdd(this.#orders, user, () => new CallOrder());
+    const command = new RemoteCommand(tracked, earlier);
     this.#byTag.set(tracked.tag, command);
     return command;
   }
@@ -102,21 +99,16 @@ export class RemoteChecks {
 export class RemoteCommand {
   /** Its `caller` is the expected identity, or `undefined` if it is denied. */
   readonly tagged: NamedCall;
-  /** The session under which it was last sent. */
-  nonce: string | undefined;
-  /** True if the leader has cut it from the batch of that session. */
+  /** True if the leader has cut it from a batch. */
   wasCut = false;
   readonly #tracked: TrackedCommand;
   readonly #earlier: RemoteCommand | undefined;
-  readonly #onAcknowledged: () => void;
   #decision: Decision | undefined;
 
   constructor(
     tracked: TrackedCommand,
     earlier: RemoteCommand | undefined,
-    onAcknowledged: () => void,
   ) {
-    this.#onAcknowledged = onAcknowledged;
     this.tagged = tracked.tagged;
     this.#tracked = tracked;
     this.#earlier = earlier;
@@ -159,7 +151,6 @@ export class RemoteCommand {
   acknowledged(by: MemberId, reply: Reply): LogIndex {
     const { index, outcome } = this.#decision ??
       this.#fail(`has not run, but member ${by} has acknowledged it`);
-    this.#onAcknowledged();
     if (isSame(redact(reply), redact(outcome))) return index;
     const [found, wanted] = describeBoth(reply, outcome);
     this.#fail(`got ${wanted} at index ${index}, but its caller got ${found}`);

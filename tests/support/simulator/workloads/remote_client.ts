@@ -28,7 +28,7 @@ import { sleep } from "../../../../src/util/timers.ts";
 import type { BankMark, RemoteMark } from "../marks.ts";
 import type { CardHistory } from "./card_checks.ts";
 import { BALANCER, HttpNetwork, toUrl } from "./http_network.ts";
-import { LaneProgress } from "./lane_progress.ts";
+import { SessionProgress } from "./session_progress.ts";
 import { type LiveMethods, LiveReader } from "./live_readers.ts";
 import {
   checkAnswer,
@@ -41,10 +41,10 @@ import {
 import { RemoteTraffic } from "./remote_traffic.ts";
 
 const MAX_THINK_MS = 2_000;
-const BURST_SIZES = [1, 1, 2, 4, 8];
+const BURST_SIZES = [1, 1, 2, 4, 8, 12];
 /** Limits the time between two calls of a burst. Most calls share a turn. */
 const MAX_GAPS_MS = [0, 0, 4, 20];
-/** Limits the time of asynchronous `headers`. Later commands overtake the slowest. */
+/** Limits the time of asynchronous `headers`. Later commands wait for the slowest. */
 const MAX_HEADERS_MS = [1, 1, 10, 10, 10, 300];
 /** More calls would only make an outage costly to simulate. */
 const MAX_PENDING = 6;
@@ -104,7 +104,7 @@ export function startRemoteClient(
     jitterMs: 0,
     roundsDown: false,
   });
-  const progress = new LaneProgress(clock);
+  const progress = new SessionProgress(clock);
   const isBalanced = random.chance(0.5);
   let currentUser = random.pick(USERS);
   const hasAsyncHeaders = random.chance(0.4);

@@ -13,6 +13,7 @@ import type {
   Result,
 } from "../../../../src/rpc/protocol.ts";
 import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
+import { getOrAdd } from "../../../../src/util/maps.ts";
 import type { RemoteMark } from "../marks.ts";
 import type { RemoteChecks, RemoteCommand } from "./remote_checks.ts";
 
@@ -29,15 +30,23 @@ interface Attempt {
   hasEnded: boolean;
 }
 
+/** An attempt that can run commands. */
+interface Write extends Attempt {
+  readonly order: Order;
+  readonly last: number;
+  readonly commands: readonly RemoteCommand[];
+  arrivalCount: number;
+  /** True if it has reached a member before its predecessor did. */
+  isEarly: boolean;
+  /** True if all its commands had run when it last arrived. */
+  isRepeated: boolean;
+}
+
 export class RemoteTraffic {
   readonly #checks: RemoteChecks;
   readonly #marks: MarkCounter<RemoteMark>;
-  /** The attempts of each write by its nonce, oldest first. */
-  readonly #attempts = new Map<string, Attempt[]>();
-  /** The nonces of the writes that have reached a member. */
-  readonly #arrived = new Set<string>();
-  /** The nonces of the writes that a later one has canceled. */
-  readonly #canceled = new Set<string>();
+  /** The writes of each session by its nonce, oldest first. */
+  readonly #sessions = new Map<string, Write[]>();
   /** Set if the client has its latest index from a query. */
   #queriedIndex: LogIndex | undefined;
 
@@ -47,102 +56,125 @@ export class RemoteTraffic {
   }
 
   /** Reports a request with commands or queries. */
-  sent(
-    { calls, hints, once, type }: RequestBody<unknown>,
-    signal: Attempt["signal"],
-  ): ObservedAttempt {
-    const isQuery = type === "query";
-    const attempt = { signal, hasEnded: false };
-    let commands: RemoteCommand[] = [];
-    let earlier: Attempt[] = [];
-    const order: Partial<Order> = hints?.order ?? {};
-    /** True if it has reached a member before its predecessor did. */
-    let isEarly = false;
-    if (typeof once === "object") {
-      commands = calls.flatMap((it) => this.#checks.find(it?.input) ?? []);
-      earlier = this.#attempts.get(once.nonce) ?? [];
-      this.#attempts.set(once.nonce, [...earlier, attempt]);
-      for (const command of commands) this.#sendUnder(once.nonce, command);
-      if (commands.length < calls.length) {
-        this.#marks.hit("remotePlaceholderSent");
-      }
-      if (earlier.length === 0 && once.afterIndex === this.#queriedIndex) {
-        this.#marks.hit("remotePreparedByQuery");
-      }
+  sent(body: RequestBody<unknown>, signal: Attempt["signal"]): ObservedAttempt {
+    const { calls, once, order, type } = body;
+    if (typeof once !== "object" || order === undefined) {
+      const attempt = { signal, hasEnded: false };
+      const ended = (cbor?: Uint8Array) => {
+        const { results = [] } = this.#end(attempt, cbor, type) ?? {};
+        if (type === "query" && countServed(results) > 1) {
+          this.#marks.hit("remoteQueriesShared");
+        }
+      };
+      return { arrived: () => {}, ended };
+    }
+    const session = getOrAdd(this.#sessions, once.nonce, () => []);
+    const write: Write = {
+      signal,
+      order,
+      last: order.first + calls.length - 1,
+      commands: calls.flatMap((it) => this.#checks.find(it?.input) ?? []),
+      hasEnded: false,
+      arrivalCount: 0,
+      isEarly: false,
+      isRepeated: false,
+    };
+    const earlier = session.filter(({ last }) => last === write.last);
+    session.push(write);
+    if (calls.includes(null)) this.#marks.hit("remotePlaceholderSent");
+    if (earlier.length > 0) this.#countResend(write, earlier);
+    else if (once.afterIndex === this.#queriedIndex) {
+      this.#marks.hit("remotePreparedByQuery");
     }
     return {
-      arrived: () => {
-        if (typeof once !== "object") return;
-        this.#arrived.add(once.nonce);
-        isEarly = order.after !== undefined && !this.#arrived.has(order.after);
-        const isCanceled = this.#canceled.has(once.nonce) &&
-          !commands.some((it) => it.isDecided);
-        if (isCanceled) this.#marks.hit("remoteLateCopyCanceled");
-        if (commands.some((it) => it.tagged.idempotencyKey && it.hasMetBug)) {
-          this.#marks.hit("remoteKeyArrivedAfterBug");
-        }
-      },
+      arrived: () => this.#countArrival(write, session),
       ended: (cbor) => {
-        if (!isOpen(attempt)) return;
-        attempt.hasEnded = true;
-        if (cbor === undefined) return;
-        const { index, results = [] } = decodeResponse(cbor) as ResponseBody;
-        if (index === undefined) return;
-        this.#queriedIndex = isQuery ? index : undefined;
-        this.#countRefusals(results);
-        if (once === "prepare") return;
-        if (once !== undefined) this.#countOrder(order, results, isEarly);
-        if (earlier.some(isOpen)) this.#marks.hit("remoteHedgeWon");
-        const identities = new Set(
-          commands.flatMap((it) => it.tagged.caller ?? []),
-        );
-        if (identities.size > 1) this.#marks.hit("remoteIdentitiesMixed");
-        if (results.filter((it) => it && !it.error).length < 2) return;
-        this.#marks.hit(
-          isQuery ? "remoteQueriesShared" : "remoteCommandsShared",
-        );
+        const response = this.#end(write, cbor, type);
+        if (response) this.#countResponse(write, earlier, response);
       },
     };
   }
 
-  #sendUnder(nonce: string, command: RemoteCommand): void {
-    if (command.nonce === nonce) {
-      if (command.tagged.idempotencyKey) this.#marks.hit("remoteKeyResent");
-      return;
+  /** Returns the response if the client reads it, and it has served a call. */
+  #end(
+    attempt: Attempt,
+    cbor: Uint8Array | undefined,
+    type: RequestBody["type"],
+  ): ResponseBody | undefined {
+    if (!isOpen(attempt)) return;
+    attempt.hasEnded = true;
+    const response = cbor && decodeResponse(cbor) as ResponseBody;
+    if (response?.index === undefined) return;
+    this.#queriedIndex = type === "query" ? response.index : undefined;
+    const errors = response.results?.map((it) => it?.error) ?? [];
+    if (errors.some((it) => it?.code === "forbidden")) {
+      this.#marks.hit("remoteDeniedBesideAdmitted");
     }
-    if (command.wasCut) this.#marks.hit("remoteCutAndResent");
-    command.nonce = nonce;
-    command.wasCut = false;
+    if (errors.some((it) => it?.hasThrown)) {
+      this.#marks.hit("remoteAuthorizeFailedBesideAdmitted");
+    }
+    return response;
   }
 
-  /** For a response with the outcome of a write's batch. */
-  #countOrder(
-    { after, cancels = [] }: Partial<Order>,
-    results: readonly (Result | null)[],
-    isEarly: boolean,
+  #countResend({ commands, order }: Write, earlier: readonly Write[]): void {
+    if (commands.some((it) => it.tagged.idempotencyKey)) {
+      this.#marks.hit("remoteKeyResent");
+    }
+    const previous = earlier.at(-1) as Write;
+    const wasAborted = !previous.hasEnded && previous.signal?.aborted;
+    if (wasAborted && previous.order.after > order.after) {
+      this.#marks.hit("remoteInterrupted");
+    }
+  }
+
+  #countArrival(write: Write, session: readonly Write[]): void {
+    const { commands, order: { after } } = write;
+    const isDecided = (command: RemoteCommand) => command.isDecided;
+    write.arrivalCount++;
+    write.isRepeated = commands.every(isDecided);
+    write.isEarly = after > 0 &&
+      !session.some((it) => it.last === after && it.arrivalCount > 0);
+    const isOvertaken = !commands.some(isDecided) &&
+      session.some((it) => it.last > write.last && it.commands.some(isDecided));
+    if (isOvertaken) this.#marks.hit("remoteLateCopyOvertaken");
+    if (commands.some((it) => it.tagged.idempotencyKey && it.hasMetBug)) {
+      this.#marks.hit("remoteKeyArrivedAfterBug");
+    }
+  }
+
+  #countResponse(
+    write: Write,
+    earlier: readonly Write[],
+    { isLeader, results = [] }: ResponseBody,
   ): void {
+    const { commands, isEarly, isRepeated, order } = write;
     const marks = this.#marks;
-    for (const { nonce } of cancels) this.#canceled.add(nonce);
-    const hasRun = results.some((it) => it && !it.error);
-    if (hasRun && results.some((it) => it?.error?.code === "unreachable")) {
-      marks.hit("remoteTruncated");
+    const servedCount = countServed(results);
+    if (earlier.some(isOpen)) marks.hit("remoteHedgeWon");
+    if (servedCount > 1) marks.hit("remoteCommandsShared");
+    if (new Set(commands.flatMap((it) => it.tagged.caller ?? [])).size > 1) {
+      marks.hit("remoteIdentitiesMixed");
     }
-    if (after === undefined) return;
-    if (hasRun) marks.hit(isEarly ? "remoteHeld" : "remoteChained");
-    if (results.every((it) => it === null)) {
-      marks.hit("remoteReturnedAfterBrokenChain");
+    if (results.filter((it) => it !== null).length < commands.length) {
+      marks.hit("remoteHandedBack");
+    }
+    if (
+      results.some((it) => it?.error?.code === "timeout" && it.error.isFinal)
+    ) {
+      marks.hit("remoteOvertaken");
+    }
+    if (servedCount === 0) return;
+    if (isRepeated) return marks.hit("remoteAnsweredFromTable");
+    if (order.after > 0) marks.hit(isEarly ? "remoteHeld" : "remotePipelined");
+    const isOnlyCopy = earlier.length === 0 && write.arrivalCount === 1;
+    if (isOnlyCopy && commands.some((it) => it.wasCut && it.isDecided)) {
+      marks.hit(isLeader ? "remoteCutOnLeader" : "remoteCutOnFollower");
     }
   }
+}
 
-  /** For a response that has served at least one call. */
-  #countRefusals(results: readonly (Result | null)[]): void {
-    const marks = this.#marks;
-    const codes = results.map((it) => it?.error?.code);
-    if (codes.includes("forbidden")) marks.hit("remoteDeniedBesideAdmitted");
-    if (codes.includes("unreachable")) {
-      marks.hit("remoteAuthorizeFailedBesideAdmitted");
-    }
-  }
+function countServed(results: readonly (Result | null)[]): number {
+  return results.filter((it) => it && !it.error).length;
 }
 
 function isOpen({ hasEnded, signal }: Attempt): boolean {
