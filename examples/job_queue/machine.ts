@@ -40,7 +40,6 @@ export const newQueue = defineMachine({
   tasks: { alert: { input: z.string() } },
   commands: {
     add: {
-      // A strict object refuses a misspelled option, instead of dropping it.
       input: z.strictObject({
         body: z.string().max(65_536),
         maxAttempts: z.int().min(1).default(3),
@@ -68,7 +67,8 @@ export const newQueue = defineMachine({
       },
     },
     ack: {
-      input: z.object({ id: z.int(), token: z.string() }),
+      // A worker may pass its whole claim, which z.object would refuse.
+      input: z.looseObject({ id: z.int(), token: z.string() }),
       run(state, { id, token }, ctx) {
         const claim = state.jobs.get(id)?.claim;
         if (claim?.token !== token) {

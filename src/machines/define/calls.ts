@@ -21,7 +21,6 @@ import { clip } from "../../util/clip.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import { isObject } from "../../util/is_object.ts";
 import { type Handler, MAX_NAME_LENGTH } from "./releases/release.ts";
-import { STAMP_PREFIX } from "./state/input_stamps.ts";
 import { publicMessageOf } from "./store/usage_errors.ts";
 import { copyValue } from "./store/values.ts";
 import { decodeWrite, encodeWrite, type Write } from "./store/writes.ts";
@@ -32,9 +31,6 @@ export interface Effect<Outcome = Reply> {
   readonly writes: readonly Write[];
   readonly events: readonly unknown[];
 }
-
-/** A call as the leader reads it. See `input_stamps.ts`. */
-export type StampedCall = NamedCall & { readonly stamp?: string | undefined };
 
 /** The request that fires a timer. Its input is the timer's id. */
 export const FIRE = "$fire";
@@ -85,15 +81,6 @@ export function parseCall(call: unknown): NamedCall {
   return parsed;
 }
 
-/** Parses a call that {@linkcode parseProposedCall} has returned on any member. */
-export function parseStampedCall(sent: unknown): StampedCall {
-  const call: NamedCall & { stamp?: string } = parseCall(sent);
-  for (const field in sent as object) {
-    if (field.startsWith(STAMP_PREFIX)) call.stamp = field;
-  }
-  return call;
-}
-
 function parseText(name: string, value: unknown, max = Infinity): string {
   const isText = typeof value === "string" && value !== "";
   if (isText && value.length <= max) return value;
@@ -109,16 +96,9 @@ function parseText(name: string, value: unknown, max = Infinity): string {
  * Returns a call as it is sent to the leader. Refuses batches, because the leader
  * trusts the CBOR inside them.
  */
-export function parseProposedCall(
-  proposed: unknown,
-  findStamp: (call: NamedCall) => string | undefined,
-): NamedCall {
-  const call: Record<string, unknown> & NamedCall = parseCall(proposed);
+export function parseProposedCall(proposed: unknown): NamedCall {
+  const call = parseCall(proposed);
   checkSize(call.input, Infinity, MAX_INPUT_VALUES);
-  // The stamp is the name of an undefined field, which a session's digest
-  // ignores. A retry through another release is therefore still recognized.
-  const stamp = findStamp(call);
-  if (stamp !== undefined) call[stamp] = undefined;
   if (call.name !== BATCH) return call;
   throw new TypeError(
     `The name ${BATCH} is reserved for internal use`,
@@ -133,9 +113,10 @@ export function parseInput(
   handler: Handler<never>,
   { input, name }: NamedCall,
   problems?: { handlerThrew(name: string, error: unknown): void },
+  parse = handler.parse,
 ): unknown {
   try {
-    return handler.parse(input);
+    return parse(input);
   } catch (cause) {
     if (!isSchemaBug(handler.input, cause)) throw invalidInput(name, cause);
     problems?.handlerThrew(name, cause);

@@ -52,8 +52,9 @@ export interface MachineDefinition<
   readonly state: State;
   /**
    * The commands by name. `input` is any Standard Schema, or an object with a
-   * method `parse`; omit it for a command without input. `run` changes the
-   * state in place and returns the result, which is plain data.
+   * method `parse`; omit it for a command without input. A call is refused if
+   * the schema would drop a property. `run` changes the state in place and
+   * returns the result, which is plain data.
    *
    * Only the leader calls `run`, so it may use the clock and random numbers. If
    * it throws, the call changes nothing and rejects with the thrown

@@ -180,6 +180,13 @@ describe("a group of Durable Objects", () => {
       code: "invalidCommand",
       outcome: "notAppended",
     });
+    const mail = { from: "a", attempt: 1, total: 1, isPrivate: true };
+    const dropped = await failureOf(edge, "commands.sent", mail);
+    assertObjectMatch(dropped, {
+      code: "invalidCommand",
+      outcome: "notAppended",
+      issues: [{ path: ["isPrivate"] }],
+    });
     for (const name of NAMES) await edge.json(`/object/${name}/down`);
     const options = { idempotencyKey: "k", timeoutMs: 300 };
     assertObjectMatch(await failureOf(edge, "commands.add", 1, options), {

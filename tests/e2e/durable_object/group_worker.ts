@@ -193,11 +193,12 @@ async function call(env: Env, path: string, args: unknown[]): Promise<unknown> {
         : client[first][second](...args)),
     };
   } catch (error) {
-    const { code, data, message, name, outcome } = Object(error);
+    const { code, data, issues, message, name, outcome } = Object(error);
     return {
       error: {
         code,
         data,
+        issues,
         message,
         name,
         outcome,

@@ -15,7 +15,6 @@ import {
 import { withVirtualTime } from "../../support/host/virtual_time.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { drawFrom } from "../../support/random.ts";
-import { sleep } from "../../support/waiting.ts";
 
 const MIB = 1 << 20;
 const measure = {
@@ -66,9 +65,6 @@ describe("A client's input", () => {
   for (const limit of [4_096 + drawFrom(1)(4_096), 70_000]) {
     test(`has the same limit near ${limit} bytes`, limit, async (world) => {
       const options = { caller: "a" };
-      // A call's stamp grows once the member has checked its release.
-      await world.member.commands.put("");
-      await sleep(1_000);
       for (const create of INPUTS) {
         let bytes = limit - 100;
         const fits = () =>

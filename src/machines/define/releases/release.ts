@@ -15,9 +15,9 @@ import {
 import { checkCopy } from "../../../util/copies.ts";
 import { isObject } from "../../../util/is_object.ts";
 import { runWatched } from "../../../util/running_call.ts";
+import { refuseDropped } from "../state/dropped_properties.ts";
 import { type Field, parseField } from "../state/field.ts";
 import { fingerprint } from "../state/fingerprint.ts";
-import { createStamp } from "../state/input_stamps.ts";
 import {
   createValidator,
   type RowValidator,
@@ -39,11 +39,15 @@ export interface Handler<Context> {
   readonly input: object | "none" | "unchecked";
   /** Returns the input for `run`, or throws. */
   readonly parse: (input: unknown) => unknown;
+  /** Like `parse`, but also throws if the schema would drop a property. */
+  readonly parseWhole: (input: unknown) => unknown;
   readonly run: (state: object, input: unknown, context: Context) => unknown;
 }
 
+type Parsers = Pick<Handler<never>, "parse" | "parseWhole">;
+
 /** See `tasks` of `MachineDefinition`. */
-export interface Task extends Pick<Handler<never>, "parse"> {
+export interface Task extends Parsers {
   readonly report?: string | undefined;
   readonly concurrency: number;
   readonly timeoutMs: number;
@@ -72,8 +76,6 @@ export interface Release {
   readonly version: number;
   /** Changes with the version, a name, a schema or a migration. */
   readonly fingerprint: () => string;
-  /** The stamp of each command and task, see `input_stamps.ts`. */
-  readonly stamps: () => ReadonlyMap<string, string>;
   readonly fields: ReadonlyMap<string, Field>;
   readonly tables: readonly string[];
   /** The schemas of each table that has them. */
@@ -207,13 +209,11 @@ export function parseDefinition(given: unknown): Release {
     [...fields.values()].map((field) => [field.key, field]),
   );
   validators.set(FIELDS, (key, value) => byKey.get(key)?.validate(value));
-  let hashes: Hashes | undefined;
-  // Deferred, because a lazy schema may refer to one that is declared later.
-  const getHashes = () => hashes ??= hashDefinition(definition, fields);
+  let hash: string | undefined;
   return {
     version,
-    fingerprint: () => getHashes().fingerprint,
-    stamps: () => getHashes().stamps,
+    // Deferred, because a lazy schema may refer to one that is declared later.
+    fingerprint: () => hash ??= hashDefinition(definition, fields),
     fields,
     tables,
     tableSchemas,
@@ -228,19 +228,11 @@ export function parseDefinition(given: unknown): Release {
   };
 }
 
-interface Hashes {
-  readonly fingerprint: string;
-  readonly stamps: ReadonlyMap<string, string>;
-}
-
-/**
- * Hashes the parts of a definition that stored data must agree with. It hashes
- * all of them at once, because some schemas fill caches when they are used.
- */
+/** Hashes the parts of a definition that stored data must agree with. */
 function hashDefinition(
   { commands, migrations, state, tasks, version }: Definition,
   fields: Release["fields"],
-): Hashes {
+): string {
   const data = Object.entries(state).map(([name, value]) => [
     name,
     value instanceof Table
@@ -250,16 +242,12 @@ function hashDefinition(
   const inputs = Object.entries({ ...commands, ...tasks }).map((
     [name, { input }],
   ) => [name, input] as const);
-  const hash = fingerprint([
+  return fingerprint([
     version,
     migrations,
     Object.fromEntries(data),
     Object.fromEntries(inputs),
   ]);
-  const stamps = inputs.map(([name, input]) =>
-    [name, createStamp(input, version, hash)] as const
-  );
-  return { fingerprint: hash, stamps: new Map(stamps) };
 }
 
 /** Like `Object.entries`, but validates the user-chosen names. */
@@ -297,7 +285,7 @@ function parseTasks({ commands, tasks }: Definition): Release["tasks"] {
           `${ACTION}: tasks.${name}.report is "${task.report}", expected the name of a command`,
         );
       }
-      return [name, { ...task, parse: createInputParser(name, input) }];
+      return [name, { ...task, ...createParsers(name, input) }];
     }),
   );
 }
@@ -312,21 +300,21 @@ function parseHandlers(
       input: input === ANYTHING
         ? run.length === 2 ? "unchecked" : "none"
         : input ?? "none",
-      parse: createInputParser(name, input),
+      ...createParsers(name, input),
       run,
     }]),
   );
 }
 
-function createInputParser(
-  name: string,
-  schema: Schema<unknown> | undefined,
-): Handler<never>["parse"] {
-  if (schema === undefined) return refuseInput;
-  if (schema === ANYTHING) return (input) => input;
-  const parse = toParser(schema);
+function createParsers(name: string, schema?: Schema<unknown>): Parsers {
   const schemaName = `the input schema of ${name}`;
-  return (input) => runWatched(schemaName, () => unshare(parse(input)));
+  const parse = schema === undefined ? refuseInput : toParser(schema);
+  const guard = (parse: Parsers["parse"]) => (input: unknown) =>
+    runWatched(schemaName, () => unshare(parse(input)));
+  return {
+    parse: schema === ANYTHING ? parse : guard(parse),
+    parseWhole: guard(refuseDropped(schema, parse)),
+  };
 }
 
 /**

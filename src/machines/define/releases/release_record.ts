@@ -9,7 +9,7 @@
 import { encodeCbor } from "../../../codec/cbor.ts";
 import { isSame } from "../../../util/is_same.ts";
 import { idOfRelease } from "../state/fingerprint.ts";
-import { extendOrder } from "../state/input_stamps.ts";
+import { extendOrder } from "../state/release_order.ts";
 import type { StoreTransaction } from "../state/transaction.ts";
 import type { Index } from "../store/indexes.ts";
 import { decodeKey, encodeKey } from "../store/keys.ts";

@@ -1,108 +1,167 @@
 /**
- * Finds a property of an input that a schema does not know, and drops.
+ * Refuses an input of which its schema would drop a property.
+ *
+ * Each property must reach the output. A transform may rename or consume one,
+ * though, so for a schema with a transform, it is enough to read it.
  *
  * @module
  */
-import { unshare } from "../../../codec/unshare.ts";
+import { deepCopy } from "../../../codec/deep_copy.ts";
+import { describeIssues } from "../../../contracts/state_machine.ts";
 import { isObject } from "../../../util/is_object.ts";
-import { isSame } from "../../../util/is_same.ts";
+import { getOrAdd } from "../../../util/maps.ts";
 import { isInstance, isPlainObject } from "../../../util/realm.ts";
+import { listParts } from "./fingerprint.ts";
 
-/** Each probe parses the whole input. Further properties count as dropped. */
-const MAX_PROBES = 64;
-/** Paths repeat their prefixes, so their total length can be quadratic. */
-const MAX_LISTED_CHARACTERS = 250_000;
+/** The libraries whose schemas show their transforms in their structure. */
+const TRANSPARENT: readonly unknown[] = ["arktype", "valibot", "zod"];
+/** The parts of their schemas that can replace a value. */
+const TRANSFORM = /^(?:catchValue|fallback|morphs|transform|tx)$/;
+/** The parts that check the keys of a record or a map. */
+const KEY = /^key(?:Type)?$/;
+/** A lazy schema can be endless. */
+const MAX_PARTS = 50_000;
+const REASON =
+  "the schema would drop this property. Declare it, or keep unknown properties with z.looseObject";
 
-interface Property {
-  readonly owner: Record<string, unknown>;
-  readonly name: string;
-  readonly path: string;
+type Parser = (input: unknown) => unknown;
+type Path = (string | number)[];
+
+export class DroppedPropertyError extends TypeError {
+  readonly issues: readonly [{ message: string; path: Path }];
+
+  constructor(path: Path) {
+    super(describeIssues([{ message: REASON, path }]));
+    this.issues = [{ message: REASON, path }];
+  }
 }
 
-/**
- * Returns the path of the property, or `undefined` if there is none or the schema
- * refuses the input.
- *
- * A transform can consume a property, so its absence from the output is not
- * enough. The schema must also accept the input with `NaN` in its place.
- */
-export function findDroppedProperty(
-  parse: (input: unknown) => unknown,
-  given: unknown,
-): string | undefined {
-  const input = unshare(given);
-  const tryParse = () => {
-    try {
-      // The schema may change its input.
-      return { output: parse(unshare(input)) };
-    } catch {
-      return undefined;
-    }
+/** Returns a parser that also throws {@linkcode DroppedPropertyError}. */
+export function refuseDropped(schema: unknown, parse: Parser): Parser {
+  let transforms: boolean | undefined;
+  return (input) => {
+    if (!isObject(input)) return parse(input);
+    // Deferred, because a lazy schema may refer to one that is declared later.
+    transforms ??= mayTransform(schema);
+    // A transform may change its input in place.
+    const sent = transforms ? deepCopy(input, (bytes) => bytes) : input;
+    const output = parse(input);
+    let path = findPath(sent, output, isMissing);
+    if (path && transforms) path = findUnread(sent, parse);
+    if (path) throw new DroppedPropertyError(path);
+    return output;
   };
-  const parsed = tryParse();
-  if (parsed === undefined) return undefined;
-  let probeCount = 0;
-  for (const { name, owner, path } of listAbsent(input, parsed.output, "")) {
-    const value = owner[name];
-    owner[name] = NaN;
-    if (++probeCount > MAX_PROBES || tryParse()) return path;
-    owner[name] = value;
-  }
-  return undefined;
 }
 
-/**
- * Returns the paths of the properties that a schema drops. The list is empty if
- * it would be too long, or if the schema refuses the input or may consume one of
- * them.
- *
- * @param output What the schema has returned for this input, if that is known.
- */
-export function listDropped(
-  parse: (input: unknown) => unknown,
-  given: unknown,
-  output?: unknown,
-): string[] {
-  try {
-    output ??= parse(unshare(given));
-    const paths = [...listAbsent(given, output, "")].map(({ path }) => path);
-    const length = paths.reduce((sum, path) => sum + path.length, 0);
-    if (paths.length === 0 || length > MAX_LISTED_CHARACTERS) return [];
-    const ignores = (edit: (property: Property) => unknown) => {
-      const input = unshare(given);
-      for (const property of [...listAbsent(input, output, "")]) edit(property);
-      return isSame(parse(input), output);
-    };
-    // A schema that coerces a value, or only tests its presence, accepts `NaN`.
-    const isDropped = ignores(({ name, owner }) => owner[name] = NaN) &&
-      ignores(({ name, owner }) => delete owner[name]);
-    return isDropped ? paths : [];
-  } catch {
-    return [];
-  }
+/** Returns false if the schema only validates, adds defaults and drops. */
+function mayTransform(schema: unknown): boolean {
+  const standard = isObject(schema) && schema["~standard"];
+  const isKnown = isObject(standard) && TRANSPARENT.includes(standard.vendor);
+  return !isKnown || hasTransform(schema as object, "value");
 }
 
-/** Yields the properties of `input` that `output` lacks, outer ones first. */
-function* listAbsent(
+/** A string has no properties to lose, so its transforms count only in a key. */
+function hasTransform(schema: object, role: "key" | "value"): boolean {
+  const isKey = role === "key";
+  const nodes = new Set([schema]);
+  for (const node of nodes) {
+    for (const [name, part] of listParts(node)) {
+      if (TRANSFORM.test(name) || part === "transformation") return true;
+      if (!isObject(part)) continue;
+      if (!isKey && KEY.test(name) && hasTransform(part, "key")) return true;
+      if (isKey || !takesString(part)) nodes.add(part);
+    }
+    if (nodes.size > MAX_PARTS) return true;
+  }
+  return false;
+}
+
+function takesString(node: object): boolean {
+  const { in: first, type } = Reflect.get(node, "_zod")?.def ?? node;
+  return type === "pipe" && first ? takesString(first) : type === "string";
+}
+
+function isMissing(_: object, name: string | number, output: unknown): boolean {
+  return !isObject(output) || !Object.hasOwn(output, name);
+}
+
+/** Returns the path of the first property of `input` that `isDropped` accepts. */
+function findPath(
   input: unknown,
   output: unknown,
-  prefix: string,
-): Generator<Property, void> {
-  const owner = toItems(input);
-  const isRecord = isPlainObject(owner);
-  if (!isRecord && !Array.isArray(owner)) return;
+  isDropped: typeof isMissing,
+): Path | undefined {
+  const items = toItems(input);
   const kept = toItems(output);
-  // The items of an array count only if an array is cut short, as by a tuple.
-  const hasNames = isRecord || Array.isArray(input) && Array.isArray(output);
-  for (const [name, value] of Object.entries(owner)) {
+  if (!isContainer(items)) return;
+  const names = Array.isArray(items) ? items.keys() : Object.keys(items);
+  for (const name of names) {
+    const value = items[name];
     if (value === undefined) continue;
-    const path = prefix + name;
-    const isKept = isObject(kept) && Object.hasOwn(kept, name);
-    if (hasNames && !isKept) yield { owner, name, path } as Property;
-    yield* listAbsent(value, isKept ? kept[name] : undefined, `${path}.`);
+    // The items of a set or map have no names, and may become equal.
+    if (items === input && isDropped(items, name, kept)) return [name];
+    if (typeof value !== "object") continue;
+    const inner = isObject(kept) && kept[name];
+    const path = value !== inner && findPath(value, inner, isDropped);
+    if (path) return [name, ...path];
   }
+}
+
+function isContainer(value: unknown): value is Record<string, unknown> {
+  return Array.isArray(value) || isPlainObject(value);
 }
 
 function toItems(value: unknown): unknown {
+  if (isContainer(value)) return value;
   return isInstance(value, Map) || isInstance(value, Set) ? [...value] : value;
+}
+
+/**
+ * Parses a copy of the input that records each access. An object that the schema
+ * never looks into counts as one value, as for `z.unknown()`.
+ */
+function findUnread(input: unknown, parse: Parser): Path | undefined {
+  const reads = new Map<unknown, Set<unknown>>();
+  const sources = new Map<object, object>();
+  const readsOf = (copy: object) =>
+    getOrAdd(reads, sources.get(copy), () => new Set());
+  const traps: ProxyHandler<Record<PropertyKey, unknown>> = {
+    get: (copy, name) => (readsOf(copy).add(name), copy[name]),
+    set: (copy, name, value) => Reflect.set(copy, name, value),
+    has: (copy, name) => (readsOf(copy), name in copy),
+    // Listing the names reads nothing, but a clone of the descriptors may do so.
+    getOwnPropertyDescriptor(copy, name) {
+      const own = Object.getOwnPropertyDescriptor(copy, name);
+      if (!own?.configurable) return own;
+      const get = () => (readsOf(copy).add(name), copy[name]);
+      const set = (value: unknown) => copy[name] = value;
+      return { configurable: true, enumerable: true, get, set };
+    },
+  };
+  const track = (source: unknown): unknown => {
+    if (isInstance(source, Map)) return new Map([...source].map(trackItems));
+    if (isInstance(source, Set)) return new Set(trackItems([...source]));
+    if (!isContainer(source)) return deepCopy(source);
+    const copy = Array.isArray(source) ? [] as never : { ...source };
+    for (const name of Object.keys(source)) copy[name] = track(source[name]);
+    sources.set(copy, source);
+    return new Proxy(copy, traps);
+  };
+  const trackItems = <T extends unknown[]>(items: T) => items.map(track) as T;
+  try {
+    // Whatever the schema passes on counts as read.
+    const passed = new Set([parse(track(input))]);
+    for (const value of passed) {
+      if (!isObject(value) || ArrayBuffer.isView(value)) continue;
+      for (const item of Object.values(toItems(value) as object)) {
+        passed.add(item);
+      }
+    }
+  } catch {
+    // The schema has accepted the original. `structuredClone` refuses a proxy.
+    return undefined;
+  }
+  const isUnread = (owner: object, name: string | number) =>
+    reads.get(owner)?.has(String(name)) === false;
+  return findPath(input, undefined, isUnread);
 }

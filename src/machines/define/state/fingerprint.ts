@@ -43,10 +43,7 @@ export function idOfRelease(fingerprint: string): string {
  * needless difference, such as from another bundler, only causes an extra
  * release check.
  */
-export function fingerprint(
-  parts: unknown,
-  { skipsCode = false }: { skipsCode?: boolean } = {},
-): string {
+export function fingerprint(parts: unknown): string {
   const exact = new HashPair(1, 2);
   const timeless = new HashPair(1, 2);
   const add = (text: string) => {
@@ -62,7 +59,7 @@ export function fingerprint(
     if (seen.has(value)) return add(`seen ${seen.get(value)}`);
     if (depth > MAX_DEPTH || seen.size > MAX_OBJECTS) return;
     seen.set(value, seen.size);
-    for (const [name, part] of listParts(value, skipsCode)) {
+    for (const [name, part] of listParts(value)) {
       add(name);
       visit(part, depth + 1);
     }
@@ -73,10 +70,8 @@ export function fingerprint(
     .map((word) => (word >>> 0).toString(16).padStart(8, "0")).join("");
 }
 
-function listParts(
-  value: object,
-  skipsCode: boolean,
-): [name: string, part: unknown][] {
+/** Returns the structure of a schema, or the properties of another object. */
+export function listParts(value: object): [name: string, part: unknown][] {
   if (isInstance(value, Map) || isInstance(value, Set)) {
     return Object.entries([...value]);
   }
@@ -90,7 +85,7 @@ function listParts(
   if (node.type === "lazy") parts.push(["", resolveLazy(node)]);
   // ArkType's schemas are functions that describe themselves.
   if (typeof node.toJSON === "function") return [["", node.toJSON()]];
-  if (typeof node === "function" && !skipsCode) parts.push(["", String(node)]);
+  if (typeof node === "function") parts.push(["", String(node)]);
   return parts;
 }
 

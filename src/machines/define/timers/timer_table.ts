@@ -6,7 +6,6 @@
  * @module
  */
 import type { Term } from "../../../core/types.ts";
-import type { TimerStamp } from "../state/input_stamps.ts";
 import type { Rows, StoreTransaction } from "../state/transaction.ts";
 import type { Index } from "../store/indexes.ts";
 import { decodeKey, encodeKey, toBounds } from "../store/keys.ts";
@@ -61,7 +60,9 @@ export interface TimerRow {
 }
 
 /** What later releases and restored copies need to know about a timer's creation. */
-interface Origin extends TimerStamp {
+interface Origin {
+  /** The ID of the release, if its schema keeps every property of the input. */
+  readonly release?: string | undefined;
   /** The history ID at that time, unless it was the group's first. */
   readonly history?: string;
   /** The command that expects the result of this task. */

@@ -16,14 +16,14 @@
 import * as z from "zod/mini";
 import { BYTE_ARRAY } from "../../../codec/bytes_schema.ts";
 import { decodeOwnCbor } from "../../../codec/cbor.ts";
+import { deepCopy } from "../../../codec/deep_copy.ts";
 import { messageOf } from "../../../contracts/errors.ts";
 import type { Term } from "../../../core/types.ts";
 import { clip } from "../../../util/clip.ts";
-import {
-  findNewProperty,
-  type InputSchemas,
-  stampTimer,
-} from "../state/input_stamps.ts";
+import { isObject } from "../../../util/is_object.ts";
+import { DroppedPropertyError } from "../state/dropped_properties.ts";
+import { idOfRelease } from "../state/fingerprint.ts";
+import { isLater } from "../state/release_order.ts";
 import { isOverLimit } from "../state/work_budget.ts";
 import { isPremature } from "./rewind.ts";
 import {
@@ -51,10 +51,15 @@ const HOUR_MS = 3_600_000;
  */
 const BREAKER_THRESHOLD = 3;
 
+interface Parser {
+  readonly parseWhole: (input: unknown) => unknown;
+}
+
 /** What a release can run. */
 interface TimerHandlers {
-  readonly commands: ReadonlyMap<string, unknown>;
-  readonly tasks: ReadonlyMap<string, { readonly report?: string | undefined }>;
+  readonly fingerprint: () => string;
+  readonly commands: ReadonlyMap<string, Parser>;
+  readonly tasks: ReadonlyMap<string, Parser & { report?: string | undefined }>;
 }
 
 type FailedTimer = Timer & { readonly error: string };
@@ -136,14 +141,10 @@ function fail(timer: Timer, count: number, error: string): FailedTimer {
  */
 export class Timers {
   readonly #table: TimerTable;
-  readonly #release: TimerHandlers & InputSchemas;
+  readonly #release: TimerHandlers;
   readonly #now: number;
 
-  constructor(
-    table: TimerTable,
-    release: TimerHandlers & InputSchemas,
-    now: number,
-  ) {
+  constructor(table: TimerTable, release: TimerHandlers, now: number) {
     this.#table = table;
     this.#release = release;
     this.#now = now;
@@ -213,8 +214,13 @@ export class Timers {
       this.#finish(timer);
       if (report === undefined) return;
       const input = result && decodeOwnCbor(result);
-      const stamp = stampTimer(this.#release, report, input);
-      const origin = { ...stamp, wasInvalid: fault === "report" || undefined };
+      // The task has run, so its result is reported even if it loses a property.
+      const isWhole = isObject(input) &&
+        this.#findDropped(report, input) === undefined;
+      const origin = {
+        release: isWhole ? idOfRelease(this.#release.fingerprint()) : undefined,
+        wasInvalid: fault === "report" || undefined,
+      };
       const times = { now: this.#now, dueAt: this.#now };
       this.#table.add(times, [term, callId, 0], report, input, origin);
     } else if (fault === "input") {
@@ -257,13 +263,26 @@ export class Timers {
     });
   }
 
+  /** A timer may lose a property only if this release has removed it. */
   #findNewProperty({ input, name, origin }: Timer): string | undefined {
-    const stamped = { ...origin, input, name };
-    const meta = () => this.#table.meta;
-    const path = findNewProperty(this.#release, meta, stamped, "timer");
-    return path === undefined
-      ? undefined
-      : `the property ${clip(path, MAX_PATH_LENGTH)}`;
+    const own = idOfRelease(this.#release.fingerprint());
+    const { release = own } = origin ?? {};
+    if (release === own || !isLater(this.#table.meta, release, own)) return;
+    const path = this.#findDropped(name, input);
+    if (path !== undefined) {
+      return `the property ${clip(path, MAX_PATH_LENGTH)}`;
+    }
+  }
+
+  #findDropped(name: string, input: unknown): string | undefined {
+    const { commands, tasks } = this.#release;
+    try {
+      (commands.get(name) ?? tasks.get(name))?.parseWhole(deepCopy(input));
+    } catch (error) {
+      // Any other error recurs when the timer runs.
+      if (!(error instanceof DroppedPropertyError)) return undefined;
+      return error.issues[0].path.join(".");
+    }
   }
 
   /**

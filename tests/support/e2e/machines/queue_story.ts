@@ -42,9 +42,9 @@ export async function useQueue(
   await see("expired");
   const second = await commands.claim(3_600_000);
   if (first === null || second === null) throw new Error("There is no job");
-  const refusal = await commands.ack(first).catch((error) =>
-    error instanceof HandlerError && [error.code, error.message]
-  );
+  const refusal = await commands.ack({ id, token: first.token }).catch((
+    error,
+  ) => error instanceof HandlerError && [error.code, error.message]);
   const once = { idempotencyKey: `ack ${id}`, caller: "worker" };
   await commands.ack({ id, token: second.token }, once);
   // Without its key, this retry would be refused.

@@ -228,11 +228,21 @@ export const TABLES: readonly Mutant[] = [
   {
     id: "call-loses-new-property",
     hazard: "–",
-    what: "an old leader drops a property that a newer release has sent",
+    what: "a command is acknowledged without a property that was sent",
     tests: PROPERTY_TESTS,
     patches: [{
-      find: `this.#refuseNewProperty(call);`,
-      replace: ``,
+      find: `problems, handler.parseWhole)`,
+      replace: `problems)`,
+    }],
+  },
+  {
+    id: "timer-starts-without-property",
+    hazard: "–",
+    what: "ctx.after accepts a property that the timer's schema drops",
+    tests: PROPERTY_TESTS,
+    patches: [{
+      find: `handler.parseWhole(input);`,
+      replace: `handler.parse(input);`,
     }],
   },
   {
@@ -241,8 +251,8 @@ export const TABLES: readonly Mutant[] = [
     what: "a timer runs without its new property after a rollback",
     tests: PROPERTY_TESTS,
     patches: [{
-      find: `{ ...origin, input, name }`,
-      replace: `{ input, name }`,
+      find: `origin = { report, release };`,
+      replace: `origin = { report };`,
     }],
   },
   {

@@ -1,34 +1,42 @@
-/** A leader must not drop an input property that a newer release has added. */
+/** A command stores what was sent, whichever releases its caller and leader run. */
 import { describe, it } from "node:test";
-import { assert, assertEquals, assertRejects } from "@std/assert";
+import { assertEquals, assertRejects } from "@std/assert";
 import * as z from "zod";
-import * as z3 from "zod/v3";
-import { defineMachine, type RaftError, Table } from "../../../../../mod.ts";
 import {
-  findDroppedProperty,
-  listDropped,
-} from "../../../../../src/machines/define/state/dropped_properties.ts";
+  defineMachine,
+  HandlerBugError,
+  type RaftError,
+  Table,
+} from "../../../../../mod.ts";
+import { digestValue } from "../../../../../src/codec/value_hash.ts";
 import { connect } from "../../../../../src/rpc/client/mod.ts";
 import { rpcApp } from "../../../../../src/rpc/mod.ts";
 import { startTestCluster } from "../../../../../src/testing/mod.ts";
-import { seededRandom } from "../../../../../src/util/random.ts";
-import { assertCode } from "../../../../support/machines/define/support.ts";
+import {
+  assertCode,
+  Leader,
+} from "../../../../support/machines/define/support.ts";
 import { present } from "../../../../support/present.ts";
-import { isWrite } from "../../../../support/rpc/requests.ts";
 
 type Input = z.ZodType<unknown, unknown>;
 
-function release(input: Input, other: Input = z.int()) {
+function release(input: Input, isBroken = () => false) {
   return defineMachine({
     state: { saved: new Table<number, unknown>() },
     tasks: { send: { input, report: "save" } },
     commands: {
-      save: { input, run: ({ saved }, it) => void saved.set(saved.size, it) },
+      save: {
+        input,
+        run({ saved }, it) {
+          if (isBroken()) throw new Error("The handler is broken");
+          saved.set(saved.size, it);
+        },
+      },
       later: {
         input: z.tuple([z.enum(["save", "send"]), z.unknown()]),
         run: (_, [name, it], ctx) => void ctx.after(60_000, name as "save", it),
       },
-      other: { input: other, run() {} },
+      other: { input: z.int(), run() {} },
     },
     queries: { saved: ({ saved }) => [...saved.values()] },
   });
@@ -54,11 +62,11 @@ async function startMixed(first: typeof WITH, second: typeof WITH) {
   return Object.assign(cluster, { lead });
 }
 
-async function assertRefused(call: Promise<unknown>, path = "isPrivate") {
+async function assertRefused(call: Promise<unknown>) {
   const error = await assertRejects(() => call) as RaftError;
-  assertCode(error, "invalidCommand", path, "same release");
-  // A remote client would take a retryable call to an old member.
+  assertCode(error, "invalidCommand", "isPrivate", "z.looseObject");
   assertEquals([error.outcome, error.retryable], ["notAppended", false]);
+  return error.issues?.map(({ path }) => path);
 }
 
 describe("a call with a new property", () => {
@@ -74,6 +82,9 @@ describe("a call with a new property", () => {
       () => session.propose(call, { sequence: 1 }),
     ];
     for (const send of paths) await assertRefused(send());
+    for (const send of paths.slice(0, 2)) {
+      assertEquals(await assertRefused(send()), [["isPrivate"]]);
+    }
     await Promise.all([
       member.commands.save(PLAIN),
       assertRefused(member.commands.save(PRIVATE)),
@@ -92,22 +103,30 @@ describe("a call with a new property", () => {
     }
   });
 
-  it("fails in a remote client, which does not take it to an old member", async () => {
+  it("is refused for a remote client, whichever member it calls", async () => {
     await using cluster = await startMixed(WITHOUT, WITH);
-    const apps = [2, 1].map((id) =>
-      rpcApp(cluster.member(id), { expose: ["save"], authorize: () => "ada" })
-    );
-    const { commands } = connect<typeof WITH>(["http://new", "http://old"], {
-      fetch: async (url, init) => {
-        // The old member is down until the upgraded one has seen the command.
-        const isOld = url.startsWith("http://old");
-        if (isOld && !hasSent) throw new TypeError("Connection refused");
-        hasSent ||= isWrite(init);
-        return await present(apps[Number(isOld)]).request(url, init);
-      },
-    });
-    let hasSent = false;
-    await assertRefused(commands.save(PRIVATE));
+    for (const id of [1, 2, 3]) {
+      const app = rpcApp(cluster.member(id), {
+        expose: ["save"],
+        authorize: ({ input }) => input && "ada",
+      });
+      const { commands } = connect<typeof WITH>("http://member", {
+        fetch: async (url, init) => await app.request(url, init),
+      });
+      assertEquals(await assertRefused(commands.save(PRIVATE)), [[
+        "isPrivate",
+      ]]);
+      const response = await app.request("/v1", {
+        method: "POST",
+        headers: { "content-type": "application/json" },
+        body: JSON.stringify({ name: "save", input: PRIVATE }),
+      });
+      const { error } = await response.json();
+      assertEquals(
+        [response.status, error.code, error.outcome, error.issues[0].path],
+        [400, "invalidCommand", "notAppended", ["isPrivate"]],
+      );
+    }
     assertEquals(await cluster.member(1).queries.saved(), []);
   });
 
@@ -120,29 +139,24 @@ describe("a call with a new property", () => {
 });
 
 describe("a call during an upgrade", () => {
-  it("may lose a property that the new release has removed", async () => {
+  it("is refused for a removed property, unless it is a retry", async () => {
     await using cluster = await startMixed(WITH, WITHOUT);
+    const { commands, queries } = cluster.member(1);
+    await commands.save(PRIVATE, { idempotencyKey: "key" });
     await cluster.lead(2);
-    await cluster.member(1).commands.save(PRIVATE);
-    assertEquals(await cluster.member(1).queries.saved(), [PLAIN]);
+    await assertRefused(commands.save(PRIVATE));
+    await commands.save(PRIVATE, { idempotencyKey: "key" });
+    assertEquals(await queries.saved(), [PRIVATE]);
   });
 
-  it("may lose unknown properties if only other schemas or the build differ", async () => {
-    const zod3 = () => z3.object({ url: z3.string() }) as never;
-    for (
-      const [first, second] of [
-        [LINK, LINK],
-        [zod3(), zod3()],
-        [LINK.transform((a) => a), LINK.transform((b) => b)],
-      ] as const
-    ) {
-      await using cluster = await startMixed(
-        release(first),
-        release(second, z.number()),
-      );
-      for (const id of [1, 2]) await cluster.member(id).commands.save(PRIVATE);
-      assertEquals(await cluster.member(1).queries.saved(), [PLAIN, PLAIN]);
-    }
+  it("may carry the stamp that earlier versions of Balsa add", () => {
+    const leader = new Leader(WITH);
+    const call = { name: "save", input: PRIVATE, idempotencyKey: "key" };
+    const stamped = { ...call, "@0123456789abcdef": undefined };
+    assertEquals(digestValue(stamped), digestValue(call));
+    for (const sent of [stamped, call]) leader.execute(sent);
+    leader.apply();
+    assertEquals(leader.ask("saved"), [PRIVATE]);
   });
 
   it("is recognized when a session repeats it through another release", async () => {
@@ -174,20 +188,10 @@ describe("a timer, task or report", () => {
       assertEquals(await queries.saved(), [PLAIN, PRIVATE]);
     });
 
-    it(`runs ${name} after a rollback if both releases drop a property`, async () => {
-      const renamed = LINK.extend({ secret: z.unknown().optional() })
-        .extend(PRIVATE_LINK.shape)
-        .transform(({ secret, ...link }) => ({ isPrivate: secret, ...link }));
-      await using cluster = await startMixed(WITHOUT, release(renamed));
-      work(cluster.member(1));
-      const { commands, queries } = cluster.member(2);
-      await cluster.lead(2);
-      for (const it of [PLAIN, PRIVATE, { ...PLAIN, secret: true }]) {
-        await commands.later([name, { ...it, owner: { name: "ada" } }]);
-      }
-      await cluster.lead(1);
-      await cluster.advance(65_000);
-      assertEquals(await queries.saved(), [PLAIN]);
+    it(`cannot schedule ${name} with a property that it would drop`, async () => {
+      await using cluster = await startTestCluster(WITHOUT);
+      const later = cluster.member(1).commands.later([name, PRIVATE]);
+      await assertRejects(() => later, HandlerBugError, "isPrivate");
     });
 
     it(`runs ${name} without a property that the new release has removed`, async () => {
@@ -199,81 +203,31 @@ describe("a timer, task or report", () => {
       assertEquals(await cluster.member(2).queries.saved(), [PLAIN]);
     });
   }
-});
 
-/** A schema, an input that it knows, and each object of that input. */
-function generate(
-  random: () => number,
-  depth: number,
-): [Input, unknown, object[]] {
-  if (depth === 0) return [z.string().default("a"), "a", []];
-  const [inner, value, objects] = generate(random, depth - 1);
-  const schema = z.object({ kind: z.literal(1), inner });
-  const input = { kind: 1, inner: value };
-  const decoy = z.object({ kind: z.literal(2), added: z.boolean() });
-  const forms: [Input, unknown][] = [
-    [schema, input],
-    [z.array(schema), [input]],
-    [z.tuple([z.int(), schema]), [0, input]],
-    [z.record(z.string(), schema), { key: input }],
-    [z.map(z.int(), schema), new Map([[1, input]])],
-    [z.set(schema), new Set([input])],
-    [z.union([decoy, schema]), input],
-    [z.discriminatedUnion("kind", [decoy, schema]), input],
-    [schema.transform(({ inner }) => ({ renamed: inner })), input],
-    [schema.transform(() => crypto.randomUUID()), input],
-    [z.array(schema).transform(({ length }) => length), [input]],
-    [z.preprocess((it) => structuredClone(it), schema), input],
-  ];
-  return [...present(forms[Math.floor(random() * forms.length)]), [
-    ...objects,
-    input,
-  ]];
-}
-
-describe("findDroppedProperty", () => {
-  it("finds exactly the unknown properties of generated inputs", () => {
-    for (let seed = 0; seed < 300; seed++) {
-      const random = seededRandom(seed);
-      const [{ parse }, input, objects] = generate(random, 1 + seed % 4);
-      assertEquals(findDroppedProperty(parse, input), undefined, `${seed}`);
-      for (const object of objects) {
-        Reflect.set(object, "added", false);
-        assert(findDroppedProperty(parse, input)?.endsWith("added"), `${seed}`);
-        Reflect.deleteProperty(object, "added");
-      }
-    }
-  });
-
-  it("is not misled by a schema that changes its input", () => {
-    const parse = (input: unknown) => {
-      Reflect.deleteProperty(input as object, "isPrivate");
-      return input;
-    };
-    assertEquals(findDroppedProperty(parse, { ...PRIVATE }), "isPrivate");
-  });
-});
-
-describe("listDropped", () => {
-  it("lists no property whose absence would change the output", () => {
-    for (
-      const hidden of [
-        z.coerce.boolean().default(true),
-        z.unknown().optional().transform((it) => it !== undefined),
-      ]
-    ) {
-      const { parse } = LINK.extend({ hidden })
-        .transform(({ hidden, url }) => ({ isPrivate: hidden, url }));
-      assertEquals(listDropped(parse, { ...PLAIN, hidden: false }), []);
-      assertEquals(listDropped(parse, { ...PLAIN, owner: 1 }), ["owner"]);
-    }
-  });
-
-  it("gives up on paths that repeat a long name", () => {
-    const inner = Object.fromEntries(new Array(1_000).fill(1).entries());
-    const list = (name: string) =>
-      listDropped(LINK.parse, { ...PLAIN, [name]: inner });
-    assertEquals(list("short").length, 1_001);
-    assertEquals(list("long".repeat(1_000)).length, 0);
-  });
+  for (
+    const [result, early, late] of [
+      [PRIVATE, [], [PRIVATE]],
+      [{ ...PLAIN, status: 200 }, [PLAIN], [PLAIN]],
+    ] as const
+  ) {
+    it(`reports ${Object.keys(result)} after a rollback only if its own release drops a property too`, async () => {
+      let isBroken = true;
+      const [older, newer] = [LINK, PRIVATE_LINK].map((schema) =>
+        release(schema, () => isBroken)
+      );
+      await using cluster = await startMixed(present(older), present(newer));
+      const { commands, queries } = cluster.member(2);
+      void cluster.member(2).work({ send: () => result });
+      await cluster.lead(2);
+      await commands.later(["send", PLAIN]);
+      await cluster.advance(60_500);
+      await cluster.lead(1);
+      isBroken = false;
+      await cluster.advance(15_000);
+      assertEquals(await queries.saved(), [...early]);
+      await cluster.lead(2);
+      await cluster.advance(60_000);
+      assertEquals(await queries.saved(), [...late]);
+    });
+  }
 });
