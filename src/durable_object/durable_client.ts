@@ -4,6 +4,7 @@
  * @module
  */
 import * as z from "zod/mini";
+import type { CallOutcome } from "../codec/batch.ts";
 import {
   decodeOwnCbor,
   encodeCbor,
@@ -15,7 +16,6 @@ import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import {
   type CallNames,
   type NamedCall,
-  type Reply,
   unwrapReply,
 } from "../contracts/named_calls.ts";
 import type { GroupStatus } from "../contracts/status.ts";
@@ -23,6 +23,7 @@ import type { LogIndex } from "../core/types.ts";
 import { READ_OPTIONS, WAIT_OPTIONS } from "../host/calls/call_options.ts";
 import { bindMethods, type Methods } from "../host/defined/named_calls.ts";
 import type { Wait } from "../host/calls/pending_call.ts";
+import { refusedByLeader } from "../host/writes/proposal_errors.ts";
 import type { Committed, ReadOptions, WaitOptions } from "../host/options.ts";
 import type { RpcOperation } from "../rpc/server/calls.ts";
 import {
@@ -141,9 +142,14 @@ class DurableCalls {
     call: NamedCall,
     options: RemoteCommandOptions = {},
   ): Promise<unknown> => {
-    const command = toCommand(call, options);
-    const { result } = await this.#writeOnce<Reply>(command, options);
-    return unwrapReply(result);
+    const calls = [this.#copy(toCommand(call, options), "notAppended")];
+    // A batch is never cut before its first call.
+    const { result: [outcome] } = await this.#writeOnce<[CallOutcome]>(
+      this.#toWait(options),
+      (client, afterIndex) => ({ type: "commands", calls, client, afterIndex }),
+    );
+    if (outcome.refused === undefined) return unwrapReply(outcome);
+    throw refusedByLeader(outcome.refused, outcome);
   };
 
   readonly query = async (call: NamedCall, options?: ReadOptions) =>
@@ -155,13 +161,12 @@ class DurableCalls {
   ): Promise<Committed<R>> => {
     checkOptions("Cannot propose", options, WRITE_OPTIONS);
     const { client, sequence } = options;
+    const wait = this.#toWait(options);
+    const command = this.#copy(given, "notAppended");
+    const write = { type: "propose", command } as const;
     if (client !== undefined && sequence !== undefined) {
-      const command = this.#copy(given, "notAppended");
-      return await this.#call(
-        "write",
-        { type: "propose", command, client, options: { sequence } },
-        this.#toWait(options),
-      );
+      const operation = { ...write, client, options: { sequence } };
+      return await this.#call("write", operation, wait);
     }
     // Don't ignore an explicit `undefined`: it usually comes from a missing
     // header, and a retry of that request would be applied twice.
@@ -170,7 +175,9 @@ class DurableCalls {
         "Cannot propose: client and sequence must be given together",
       );
     }
-    return await this.#writeOnce(given, options);
+    return await this.#writeOnce(wait, (client, afterIndex) => (
+      { ...write, client, options: { sequence: 0, afterIndex } }
+    ));
   };
 
   readonly read = async <A>(
@@ -218,20 +225,13 @@ class DurableCalls {
 
   /** Runs a write in a new session, which all its attempts share. */
   async #writeOnce<R>(
-    given: unknown,
-    options: WaitOptions,
+    wait: Wait,
+    toOperation: (client: string, afterIndex: LogIndex) => RpcOperation,
   ): Promise<Committed<R>> {
-    const wait = this.#toWait(options);
-    const command = this.#copy(given, "notAppended");
     const sessions = this.#sessions;
     const afterIndex = sessions.recentIndex ??
       await this.#call<LogIndex>("prepare", { type: "commitIndex" }, wait);
-    const write = {
-      type: "propose",
-      command,
-      client: sessions.newName(),
-      options: { sequence: 0, afterIndex },
-    } as const;
+    const write = toOperation(sessions.newName(), afterIndex);
     try {
       const committed = await this.#call<Committed<R>>("write", write, wait);
       sessions.observe(committed.index, INDEX_MS);

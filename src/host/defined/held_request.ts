@@ -27,6 +27,8 @@ export interface RequestPlace {
   readonly first: number;
   /** The number of the call that must run before it, or 0. */
   readonly after: number;
+  /** When the client gives up on all earlier calls. `after` counts as 0 then. */
+  readonly abandonedAt: number;
 }
 
 /** `undefined` means that a call has not run yet, and may be sent again. */
@@ -87,8 +89,10 @@ export class HeldRequest {
   }
 
   /** Returns the number that must have run before the call at a position. */
-  predecessorOf(at: number): number {
-    return at === 0 ? this.place.after : this.place.first + at - 1;
+  predecessorOf(at: number, now: number): number {
+    const { abandonedAt, after, first } = this.place;
+    if (at > 0) return first + at - 1;
+    return now < abandonedAt ? after : 0;
   }
 
   record(at: number, outcome: CallOutcome): void {

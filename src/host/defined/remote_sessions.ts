@@ -23,7 +23,7 @@ import {
 import { SessionPipeline } from "./session_pipeline.ts";
 
 /** A call that is encoded only if it has yet to run. */
-export interface RemoteCall {
+export interface NumberedCall {
   readonly caller: unknown;
   readonly encode: () => Uint8Array;
 }
@@ -62,7 +62,7 @@ export class RemoteSessions<R> {
    * alone, and uses up its number so that later ones can run.
    */
   async run(
-    calls: readonly (RemoteCall | null)[],
+    calls: readonly (NumberedCall | null)[],
     place: RequestPlace,
     wait: ProposalWait,
     listener?: AppendListener,
@@ -78,7 +78,7 @@ export class RemoteSessions<R> {
     request.readStored(this.#context.runner);
     for (const [at, call] of held.entries()) {
       if (!call || request.outcomes[at] || request.isFull) continue;
-      this.#accept(call, calls[at] as RemoteCall, wait);
+      this.#accept(call, calls[at] as NumberedCall, wait);
     }
     const { client } = place;
     // If nothing here waits for its numbers, another member may yet accept it.
@@ -114,13 +114,13 @@ export class RemoteSessions<R> {
     this.#calls.stop(() => this.#context.stopError("unknown"));
   }
 
-  #accept(call: HeldCall, { encode }: RemoteCall, wait: ProposalWait): void {
+  #accept(call: HeldCall, { encode }: NumberedCall, wait: ProposalWait): void {
     const { room } = this.#parts.proposals;
     try {
       const data = encode();
       const refusal = room.reserveBatched(data.length, wait);
       if (refusal !== null) throw refusal;
-      const ticket = room.shedder.admit(wait.deadline);
+      const ticket = room.shedder.admitCall(wait);
       const pending = new PendingCall<void>(wait, noop, noop);
       this.#calls.add(call.accepted = Object.assign(pending, { data, ticket }));
     } catch (error) {

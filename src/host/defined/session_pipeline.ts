@@ -70,7 +70,7 @@ export class SessionPipeline<R> {
     if (at < 0 || request.error || request.isFull) return true;
     if (!request.mayBeEarly) return false;
     // Only the client can supply a predecessor that is neither applied nor here.
-    const number = request.predecessorOf(at);
+    const number = request.predecessorOf(at, context.clock.now());
     return number > context.runner.sessions.newest(toSession(request.place)) &&
       !this.requests.some((other) =>
         other !== request && other.place.first <= number && number <= other.last
@@ -103,7 +103,10 @@ export class SessionPipeline<R> {
     }
     const data = context.runner.codec.encodeBatch(
       encodeNumbered(
-        { after: request.predecessorOf(at), owner: owner ?? 0 },
+        {
+          after: request.predecessorOf(at, context.clock.now()),
+          owner: owner ?? 0,
+        },
         encoded,
       ),
       toSession(place, at),

@@ -311,7 +311,7 @@ export class Reads<Q, A> {
     if (refusal !== null) return this.#calls.refuse(refusal);
     return new Promise((resolve, reject) => {
       const read = new Read<Q, A>(query, wait, resolve, reject);
-      if (query !== null) read.ticket = this.#shedder.admit(wait.deadline);
+      if (query !== null) read.ticket = this.#shedder.admitCall(wait);
       enqueue(read);
       this.#calls.add(read);
     });

@@ -139,7 +139,7 @@ export class Proposals<R> {
     const refusal = this.room.reserve(bytes, wait);
     if (refusal !== null) return await this.#calls.refuse(refusal);
     try {
-      return await prepare(this.room.shedder.admit(wait.deadline));
+      return await prepare(this.room.shedder.admitCall(wait));
     } finally {
       this.room.unreserve(bytes);
     }
@@ -166,7 +166,7 @@ export class Proposals<R> {
     wait: ProposalWait,
     listener?: AppendListener,
   ): Promise<Committed<R>> {
-    const { deadline, isUnlimited, onAppended, signal } = wait;
+    const { isUnlimited, onAppended, signal } = wait;
     const ticket = isUnlimited ? EXEMPT : wait.ticket;
     if (signal?.aborted) return this.#calls.refuse(signal.reason);
     const { room } = this;
@@ -178,7 +178,7 @@ export class Proposals<R> {
     const notices = onAppended && new AppendNotices(onAppended);
     const committed = new Promise<Committed<R>>((resolve, reject) => {
       const proposal = new Proposal<R>(data, wait, resolve, reject);
-      proposal.ticket = ticket ?? this.room.shedder.admit(deadline);
+      proposal.ticket = ticket ?? this.room.shedder.admitCall(wait);
       proposal.notices = notices;
       proposal.listener = listener;
       this.#enqueue(proposal);

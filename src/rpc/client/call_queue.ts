@@ -5,7 +5,7 @@
  * @module
  */
 import { getOrAdd } from "../../util/maps.ts";
-import { MAX_SHARED_CALLS, MAX_SHARED_LENGTH } from "../protocol.ts";
+import { MAX_SHARED_BYTES, MAX_SHARED_CALLS } from "../protocol.ts";
 import { CommandSessions } from "./command_sessions.ts";
 import { QueryRequest } from "./query_request.ts";
 import type { RemoteCall, RequestContext } from "./shared_request.ts";
@@ -126,7 +126,7 @@ function splitCalls(
     const calls = requests.at(-1) ?? [];
     const [first] = calls;
     const laterMs = first && call.deadline - first.deadline || 0;
-    const fits = first !== undefined && length <= MAX_SHARED_LENGTH &&
+    const fits = first !== undefined && length <= MAX_SHARED_BYTES &&
       calls.length < maxCalls &&
       Math.abs(laterMs) <= MAX_GAP_MS;
     if (fits) calls.push(call);

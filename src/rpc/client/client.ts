@@ -128,9 +128,10 @@ interface Caller {
 async function enqueue(
   { http, order, queue, type }: Caller,
   call: NamedCall,
-  { consistency, signal, timeoutMs = TIMEOUT_MS }: ReadOptions,
+  { consistency, signal, timeoutMs: statedMs }: ReadOptions,
 ): Promise<Reply> {
   const isCommand = type === "command";
+  const timeoutMs = statedMs ?? TIMEOUT_MS;
   const deadline = http.clock.now() + timeoutMs;
   const { length, sent } = isCommand ? encodeCommand(call) : encodeQuery(call);
   signal?.throwIfAborted();
@@ -147,6 +148,7 @@ async function enqueue(
       consistency,
       deadline,
       signal,
+      hasOnlySignal: signal !== undefined && statedMs === undefined,
       shareKey: isCommand
         ? headersKey
         : `${timeoutMs} ${consistency} ${headersKey}`,

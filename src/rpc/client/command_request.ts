@@ -28,8 +28,8 @@ export interface SessionPlace {
   readonly nonce: string;
   /** The number of its first command. */
   readonly first: number;
-  /** Returns the last number of the request that must run before it, or 0. */
-  readonly findPredecessor: () => number;
+  /** Returns the last number, or 0, and the last deadline of the requests before it. */
+  readonly findPredecessor: () => Record<"last" | "deadline", number>;
   /** Lets later requests go ahead, although this one is still retried. */
   readonly release: () => void;
 }
@@ -48,7 +48,6 @@ export class CommandRequest extends SharedRequest {
   isRecorded = false;
   readonly #place: SessionPlace;
   #anchor: SessionAnchor | undefined;
-  #ending: AbortController | undefined;
   /** Why each command has failed in an attempt, by the error of that attempt. */
   readonly #failures = new Map<unknown, Map<number, Failure>>();
   /** Number of attempts that might have run a command. */
@@ -66,7 +65,7 @@ export class CommandRequest extends SharedRequest {
     this.#place = place;
   }
 
-  /** Settles every command, unless it is handed back or interrupted. Never rejects. */
+  /** Settles every command that is not handed back. Never rejects. */
   async run(): Promise<void> {
     const { historyId, recentIndex: index } = this.context.sessions;
     try {
@@ -83,16 +82,10 @@ export class CommandRequest extends SharedRequest {
             // If another attempt may have run a command, the caller needs its outcome.
             this.#sentCount > 1 ? Promise.reject(error) : toLocalFailure(error)
           ),
-        this.#ending = new AbortController(),
       );
     } catch (error) {
       this.fail(error);
     }
-  }
-
-  /** Ends the attempts, because they name a predecessor that may never run. */
-  interrupt(): void {
-    this.#ending?.abort();
   }
 
   /** Rejects the open commands. */
@@ -133,7 +126,10 @@ export class CommandRequest extends SharedRequest {
   async #write(attempt: Attempt): Promise<Answer<void>> {
     const { findPredecessor, first, nonce } = this.#place;
     const { historyId, index: afterIndex } = this.#anchor as SessionAnchor;
-    const order = { first, after: findPredecessor(), historyId };
+    const now = this.#sentAt = this.context.http.clock.now();
+    const { deadline, last: after } = findPredecessor();
+    const afterMs = Math.ceil(Math.min(Math.max(0, deadline - now), 2 ** 48));
+    const order = { first, after, afterMs, historyId };
     const failures = new Map<number, Failure>();
     let isHandedBack = false;
     const settle = (part: ReadResponse) => {
@@ -142,7 +138,6 @@ export class CommandRequest extends SharedRequest {
       this.#settle(part, failures);
     };
     this.#sentCount++;
-    this.#sentAt = this.context.http.clock.now();
     const once = { nonce, afterIndex };
     const last = await this.post(
       attempt,

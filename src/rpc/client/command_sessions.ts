@@ -95,7 +95,7 @@ class CommandSession {
   #sendCount = 0;
   /** The highest number that a late copy could still run, or 0. */
   #abandoned = 0;
-  /** The limit on requests in flight. As in TCP, it halves when one is in vain. */
+  /** The limit on requests in flight. As in TCP, it halves when one is handed back. */
   #window = MAX_IN_FLIGHT;
 
   constructor(context: SessionContext, onIdle: (isInDoubt: boolean) => void) {
@@ -185,13 +185,10 @@ class CommandSession {
     this.#findNext()?.wake();
     await running;
     entry.isInFlight = false;
-    if (request.isRecorded) {
-      this.#window = Math.min(this.#window + 1, MAX_IN_FLIGHT);
-    } else if (request.openCalls.length > 0) {
-      this.#window = Math.ceil(
-        Math.min(this.#window, this.#entries.length) / 2,
-      );
-    }
+    const isHandedBack = request.openCalls.length > 0;
+    this.#window = isHandedBack
+      ? Math.ceil(Math.min(this.#window, this.#entries.length) / 2)
+      : Math.min(this.#window + 1, MAX_IN_FLIGHT);
   }
 
   #createRequest(entry: QueueEntry): CommandRequest {
@@ -201,11 +198,11 @@ class CommandSession {
       nonce: this.#nonce,
       first,
       findPredecessor: () => {
-        const at = this.#entries.findIndex(({ last }) =>
-          !last || last >= first
+        const earlier = this.#entries.filter(({ last }) =>
+          last && last < first
         );
-        return this.#entries[(at < 0 ? this.#entries.length : at) - 1]?.last ??
-          0;
+        const deadline = Math.max(0, ...earlier.map(deadlineOf));
+        return { deadline, last: earlier.at(-1)?.last ?? 0 };
       },
       release: () => this.#remove(entry),
     });
@@ -220,7 +217,6 @@ class CommandSession {
     if (!entry.request?.isRecorded) {
       this.#abandoned = Math.max(this.#abandoned, entry.last);
       if (next) next.sentAs = 0;
-      next?.request?.interrupt();
     } else if (entry.last >= this.#abandoned) this.#abandoned = 0;
     if (this.#entries.length === 0) this.#onIdle(this.#abandoned > 0);
     else this.#findNext()?.wake();

@@ -32,8 +32,8 @@ import {
 import { createStreamFailover, openStream } from "./stream.ts";
 import {
   type LiveMessage,
+  MAX_SHARED_BYTES,
   MAX_SHARED_CALLS,
-  MAX_SHARED_LENGTH,
   needsOtherRelease,
   type Result,
   type SentCall,
@@ -53,7 +53,7 @@ import {
  */
 interface FollowedQuery {
   readonly call: SentCall;
-  /** Its length in the request, which counts toward `MAX_SHARED_LENGTH`. */
+  /** Its length in the request, which counts toward `MAX_SHARED_BYTES`. */
   readonly length: number;
   digest?: string | undefined;
   result?: Result;
@@ -181,7 +181,7 @@ class SharedStream {
 
   accepts({ length }: FollowedQuery): boolean {
     for (const other of this.#queries.keys()) length += other.length;
-    return !this.#closing.signal.aborted && length <= MAX_SHARED_LENGTH &&
+    return !this.#closing.signal.aborted && length <= MAX_SHARED_BYTES &&
       this.#queries.size < MAX_SHARED_CALLS && !this.#isLate;
   }
 

@@ -89,17 +89,14 @@ export abstract class SharedRequest {
     return this.calls.filter((call) => call !== null);
   }
 
-  /**
-   * Makes attempts until one is served. Resolves with nothing if `ending` aborts,
-   * which it does once all callers have given up.
-   */
+  /** Makes attempts until one is served, or until all callers have given up. */
   protected async exchange<T>(
     kind: CallKind,
     send: (attempt: Attempt) => Promise<Answer<T>>,
-    ending: AbortController = new AbortController(),
   ): Promise<T | undefined> {
     const { failover, http } = this.context;
     const calls = this.openCalls;
+    const ending = new AbortController();
     const signals = calls.flatMap(({ signal }) => signal ?? []);
     const onAbort = () => {
       this.calls.forEach((call, at) => {
@@ -145,13 +142,16 @@ export abstract class SharedRequest {
     const sentAt = http.clock.now();
     const calls = this.calls.map((call) => call && call.sent);
     // Only a whole response has an HTTP status for what `authorize` has thrown.
-    const acceptsParts = !this.openCalls.every(({ hasThrown }) => hasThrown);
+    const hints = {
+      acceptsParts: this.calls.some((call) => call && !call.hasThrown),
+      hasOnlySignal: this.calls.every((call) => !call || call.hasOnlySignal),
+    };
     const response = await request(
       http,
       address + ROUTE,
       { ...this.first.headers, accept: CBOR_TYPE },
       signal,
-      encodeRequest({ calls, timeoutMs, hints: { acceptsParts }, ...fields }),
+      encodeRequest({ calls, timeoutMs, hints, ...fields }),
     );
     const read = (body: Partial<ResponsePart>): ReadResponse => {
       // Another attempt has won, and a later exchange may have begun.

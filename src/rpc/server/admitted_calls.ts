@@ -20,6 +20,7 @@ import {
   type RpcGroup,
   toSession,
 } from "../../host/access.ts";
+import type { WaitOptions } from "../../host/options.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
 import { toBase64 } from "../../util/bytes.ts";
 import { describeError, describeOutcome, type Fields } from "./bodies.ts";
@@ -40,7 +41,7 @@ type PendingResult = Promise<Result | null> | null;
 type RunOperation = <T>(operation: RpcOperation) => Promise<T>;
 
 /** The positions of a request that use up their numbers together. */
-export interface SessionRange {
+interface SessionRange {
   /** Its `first` is the number of position `from`. */
   readonly place: RequestPlace;
   readonly from: number;
@@ -62,7 +63,7 @@ interface IndexSample {
  * out, because they would delay the small ones on a slow link, and a hundred
  * large ones would not fit in memory.
  */
-const MAX_SHARED_BYTES = 60 << 10;
+const MAX_RESULT_BYTES = 60 << 10;
 /**
  * The index in a response must stay usable even if the write rate grows by this
  * factor.
@@ -115,13 +116,16 @@ export class AdmittedCalls {
   /** Proposes the commands before it first yields. */
   async run(
     admissions: readonly CallDecision[],
-    { consistency, once, order, timeoutMs: asked = Infinity, type }: Fields,
+    { consistency, hints, once, order, timeoutMs = Infinity, type }: Fields,
     { session, wantsCbor }: RunOptions,
   ): Promise<ResponseBody> {
     const { core, runner } = this.#access;
-    const timeoutMs = Math.min(asked, TIMEOUT_MS);
+    // The callers' own signals stay on the client.
+    const wait = hints?.hasOnlySignal
+      ? { signal: new AbortController().signal }
+      : { timeoutMs: Math.min(timeoutMs, TIMEOUT_MS) };
     const run = <T>(operation: RpcOperation) =>
-      runCall(this.#member, { timeoutMs, ...operation }) as Promise<T>;
+      runCall(this.#member, { ...wait, ...operation }) as Promise<T>;
     const calls = admissions.map((call) => isAdmitted(call) ? call : null);
     const results = admissions.map((call) => isAdmitted(call) ? null : call);
     // A late copy from before a restore must not follow newer sessions.
@@ -134,7 +138,7 @@ export class AdmittedCalls {
     const pending = type === "query"
       ? readAll(run, calls, { consistency, wantsCbor })
       : session
-      ? this.#proposeInOrder(calls, session, timeoutMs)
+      ? this.#proposeInOrder(calls, session, wait)
       : proposeAll(run, calls, once === "prepare");
     let hasServed = false;
     await Promise.all(pending.map((result, at) =>
@@ -164,11 +168,11 @@ export class AdmittedCalls {
   #proposeInOrder(
     calls: readonly (AdmittedCall | null)[],
     { from, place, to }: SessionRange,
-    timeoutMs: number,
+    wait: WaitOptions,
   ): PendingResult[] {
     const member = this.#member as RpcGroup;
     const outcomes = Promise.try(() =>
-      member.commandsInOrder(calls.slice(from, to), place, { timeoutMs })
+      member.commandsInOrder(calls.slice(from, to), place, wait)
     );
     const describe = (outcome: HeldOutcome) => {
       if (isRaftError(outcome)) throw outcome;
@@ -218,7 +222,7 @@ function readAll(
 ): PendingResult[] {
   const isShared = calls.filter((call) => call).length > 1;
   const options = { consistency };
-  let bytesLeft = MAX_SHARED_BYTES;
+  let bytesLeft = MAX_RESULT_BYTES;
   return calls.map((call) => {
     if (call === null) return null;
     const { name, input, caller } = call;

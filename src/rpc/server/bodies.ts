@@ -25,9 +25,8 @@ import { isInstance, isPlainObject } from "../../util/realm.ts";
 import { noop } from "../../util/tasks.ts";
 import {
   CBOR_TYPE,
+  MAX_SHARED_BYTES,
   MAX_SHARED_CALLS,
-  MAX_SHARED_CBOR_BYTES,
-  MAX_SHARED_LENGTH,
   needsOtherRelease,
   type RequestBody,
   type ResponseBody,
@@ -49,8 +48,8 @@ type ErrorDetails =
 
 const ACTION = "Cannot read the request";
 const EXPECTED = `expected { "name": …, "input": … }`;
-/** Allowance for the fields of a request other than `calls`, in characters. */
-const ENVELOPE_LENGTH = 1_000;
+/** Allowance for the fields of a request other than `calls`. */
+export const ENVELOPE_LENGTH = 1_000;
 /**
  * Limits the keys of a `Map` or `Set` in an input. Even if all their hashes
  * collide, inserting this many takes only milliseconds.
@@ -70,12 +69,14 @@ const SESSION = z.strictObject({ nonce: text(64), afterIndex: wholeNumber(0) });
 const ORDER = z.strictObject({
   first: wholeNumber(1).check(z.lte(2 ** 48)),
   after: wholeNumber(0),
+  afterMs: wholeNumber(0),
   historyId: z.optional(text(64)),
 }).check(z.refine(({ after, first }) => after < first, "after below first"));
 const HINTS = {
   hints: z.optional(
     z.object({
       acceptsParts: z.optional(z.boolean()),
+      hasOnlySignal: z.optional(z.boolean()),
     }),
   ),
 };
@@ -221,14 +222,11 @@ function parseShared(json: unknown, body: string | Uint8Array): Fields {
       `${ACTION}: the client is older than the member. Reload or update the client`,
     );
   }
-  if (fields.calls.length === 1) return fields;
-  const [limit, unit] = typeof body === "string"
-    ? [MAX_SHARED_LENGTH, "characters"]
-    : [MAX_SHARED_CBOR_BYTES, "bytes"];
-  if (body.length <= limit + ENVELOPE_LENGTH) return fields;
+  const isSmall = body.length <= MAX_SHARED_BYTES + ENVELOPE_LENGTH;
+  if (isSmall || fields.calls.length === 1) return fields;
   throw new RaftError(
     "tooLarge",
-    `${ACTION}: its calls have more than ${limit} ${unit}`,
+    `${ACTION}: its calls have more than ${MAX_SHARED_BYTES} bytes`,
   );
 }
 

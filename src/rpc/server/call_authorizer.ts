@@ -23,10 +23,16 @@ import { isInstance } from "../../util/realm.ts";
 import { runWatched } from "../../util/running_call.ts";
 import { noop } from "../../util/tasks.ts";
 import { type CallDecision, digestJson, isAdmitted } from "./admitted_calls.ts";
-import { describeError, type Fields, invalid, reviveInput } from "./bodies.ts";
+import {
+  describeError,
+  ENVELOPE_LENGTH,
+  type Fields,
+  invalid,
+  reviveInput,
+} from "./bodies.ts";
 import { AuthorizeProgress, PendingDecisions } from "./pending_decisions.ts";
 import {
-  MAX_SHARED_CBOR_BYTES,
+  MAX_SHARED_BYTES,
   type Result,
   type SentCall,
   TIMEOUT_MS,
@@ -155,7 +161,7 @@ export class CallAuthorizer {
     const { calls, hints, once, timeoutMs = Infinity, type } = fields;
     // A longer request is not streamed, because `LargeBodies` would stop counting it.
     const isStreamable = (type === "live" || hints?.acceptsParts === true) &&
-      length <= MAX_SHARED_CBOR_BYTES;
+      length <= MAX_SHARED_BYTES + ENVELOPE_LENGTH;
     const hasDeadline = isStreamable || calls.length > 1;
     const pending = new PendingDecisions({
       clock,

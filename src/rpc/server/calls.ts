@@ -11,10 +11,10 @@ import {
   RaftError,
 } from "../../contracts/errors.ts";
 import type { NamedCall } from "../../contracts/named_calls.ts";
-import type { MemberId } from "../../core/types.ts";
+import type { LogIndex, MemberId } from "../../core/types.ts";
 import type { SessionProposeOptions } from "../../host/writes/session.ts";
 import type { RpcGroup } from "../../host/access.ts";
-import type { ReadOptions } from "../../host/options.ts";
+import type { ReadOptions, WaitOptions } from "../../host/options.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
 import { isInstance } from "../../util/realm.ts";
 
@@ -34,6 +34,13 @@ export type RpcOperation =
   | { readonly type: "remove"; readonly id: MemberId }
   /** A named call without a session. Only its idempotency key deduplicates it. */
   | { readonly type: "command"; readonly command: NamedCall }
+  /** Named calls with a session of their own. See `LocalGroup.commandsOnce`. */
+  | {
+    readonly type: "commands";
+    readonly calls: readonly NamedCall[];
+    readonly client: string;
+    readonly afterIndex: LogIndex;
+  }
   | { readonly type: "commitIndex" }
   | { readonly type: "status" };
 
@@ -41,7 +48,10 @@ export type RpcOperation =
 export type Call = RpcOperation & { readonly timeoutMs: number };
 
 /** Runs a call that is already authorized, and returns its value. */
-export async function runCall(member: AnyGroup, call: Call): Promise<unknown> {
+export async function runCall(
+  member: AnyGroup,
+  call: RpcOperation & WaitOptions,
+): Promise<unknown> {
   try {
     return await run(member, call);
   } catch (error) {
@@ -49,19 +59,23 @@ export async function runCall(member: AnyGroup, call: Call): Promise<unknown> {
   }
 }
 
-async function run(member: AnyGroup, call: Call): Promise<unknown> {
-  const { timeoutMs } = call;
-  const wait = { timeoutMs };
+async function run(
+  member: AnyGroup,
+  call: RpcOperation & WaitOptions,
+): Promise<unknown> {
+  const wait = { signal: call.signal, timeoutMs: call.timeoutMs };
   switch (call.type) {
     case "propose":
       return await member.session(call.client).propose(call.command, {
         ...call.options,
-        timeoutMs,
+        ...wait,
       });
     case "command":
       return await (member as RpcGroup).command(call.command, wait);
+    case "commands":
+      return await (member as RpcGroup).commandsOnce(call.calls, call);
     case "read":
-      return await member.read(call.query, { ...call.options, timeoutMs });
+      return await member.read(call.query, { ...call.options, ...wait });
     case "remove":
       return await member.changeMembership({ remove: [call.id] }, wait);
     case "commitIndex": {

@@ -7,14 +7,23 @@
  *
  * @module
  */
+import { RaftError } from "../../contracts/errors.ts";
+import type { RequestPlace } from "../../host/access.ts";
 import type { Clock } from "../../util/clock.ts";
 import { setNewest } from "../../util/maps.ts";
 import { noop } from "../../util/tasks.ts";
 import { sleep, within } from "../../util/timers.ts";
-import { TIMEOUT_MS } from "../protocol.ts";
+import { type RequestBody, TIMEOUT_MS } from "../protocol.ts";
+import { type AdmittedCalls, digestJson } from "./admitted_calls.ts";
 
 /** A request that successors may wait for. */
 export interface GateTicket {
+  /** Resolves when the commands at the positions from `from` to `to` may be proposed. */
+  readonly wait: (
+    member: AdmittedCalls,
+    from: number,
+    to: number,
+  ) => Promise<RequestPlace>;
   /** Reports that all its commands have been proposed. */
   readonly pass: () => void;
   /** Reports that the request has ended, whether or not it has passed. */
@@ -32,43 +41,69 @@ const MAX_TICKETS = 10_000;
 
 export class OrderGate {
   readonly #clock: Clock;
-  /** Resolves when a request in progress has passed, by its nonce and last number. */
+  /** Resolves when a request in progress has passed, by its session and last number. */
   readonly #passing = new Map<string, Promise<void>>();
 
   constructor(clock: Clock) {
     this.#clock = clock;
   }
 
-  enter(nonce: string, last: number): GateTicket {
-    const key = `${last} ${nonce}`;
+  /** Returns nothing unless the request has a session. */
+  enter(
+    { calls, once, order, timeoutMs = Infinity }: RequestBody<unknown>,
+  ): GateTicket | undefined {
+    if (order === undefined || typeof once !== "object") return;
+    const { afterIndex } = once;
+    const { first } = order;
+    const now = this.#clock.now();
+    const deadline = now + Math.min(timeoutMs, TIMEOUT_MS);
+    let [after, abandonedAt] = [order.after, now + order.afterMs];
+    // The log must not reveal the nonce, and a longer name would shrink results.
+    const client = digestJson(once.nonce).slice(0, 16);
+    const key = client + (first + calls.length - 1);
     const { promise: passing, resolve: pass } = Promise.withResolvers<void>();
     setNewest(this.#passing, key, passing, MAX_TICKETS);
-    const end = () => {
-      pass();
-      if (this.#passing.get(key) === passing) this.#passing.delete(key);
+    return {
+      wait: async (member, from, to) => {
+        const place = {
+          client,
+          afterIndex,
+          first: first + from,
+          after,
+          abandonedAt,
+        };
+        await this.#hold(member, place, Math.min(abandonedAt, deadline));
+        if (this.#clock.now() >= deadline) {
+          throw new RaftError("timeout", "Cannot run the command in time");
+        }
+        // The next part of the request follows this one.
+        [after, abandonedAt] = [first + to - 1, Infinity];
+        return place;
+      },
+      pass,
+      end: () => {
+        pass();
+        if (this.#passing.get(key) === passing) this.#passing.delete(key);
+      },
     };
-    return { end, pass };
   }
 
-  /**
-   * @param findNewest Reads the session's applied number, which is all that this
-   * member sees of a request that a load balancer has sent elsewhere.
-   */
-  async waitFor(
-    nonce: string,
-    number: number,
-    findNewest: () => number,
+  /** A member sees only the applied part of what a load balancer has sent elsewhere. */
+  async #hold(
+    member: AdmittedCalls,
+    place: RequestPlace,
+    endsAt: number,
   ): Promise<void> {
     const clock = this.#clock;
-    let [seen, until] = [-1, 0];
-    for (let newest = findNewest(); newest < number; newest = findNewest()) {
-      if (newest > seen) [seen, until] = [newest, clock.now() + MAX_HOLD_MS];
-      if (clock.now() >= until) return;
-      const passing = this.#passing.get(`${number} ${nonce}`);
-      if (passing) {
-        return await within(passing, TIMEOUT_MS, { clock }).catch(noop);
-      }
-      await sleep(POLL_MS, { clock });
+    for (let [seen, until] = [-1, 0];; await sleep(POLL_MS, { clock })) {
+      const [newest, now] = [member.findNewest(place), clock.now()];
+      if (newest > seen) [seen, until] = [newest, now + MAX_HOLD_MS];
+      if (newest >= place.after || now >= Math.min(until, endsAt)) return;
+      const passing = this.#passing.get(place.client + place.after);
+      if (passing === undefined) continue;
+      return await within(passing, Math.ceil(endsAt - now), { clock }).catch(
+        noop,
+      );
     }
   }
 }

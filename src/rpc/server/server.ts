@@ -18,7 +18,7 @@ import {
 import type { AnyGroup } from "../../host/raft_group.ts";
 import { checkCopy } from "../../util/copies.ts";
 import { joinBytes } from "../../util/bytes.ts";
-import { digestJson, isAdmitted, type SessionRange } from "./admitted_calls.ts";
+import { isAdmitted } from "./admitted_calls.ts";
 import {
   checkContentType,
   describeError,
@@ -68,13 +68,11 @@ const NAMED_OPTIONS = z.extend(OPTIONS, {
 /** The limit for all partly uploaded bodies together, unless two need more. */
 export const MAX_UPLOAD_BYTES = 32 << 20;
 
-interface RequestState {
+interface ParsedRequest {
   readonly target: RpcTarget;
   readonly fields: Fields;
   /** Present for commands with an order. */
   readonly ticket: GateTicket | undefined;
-  /** The last number of the commands that an earlier part has proposed. */
-  after?: number;
 }
 
 const utf8 = new TextEncoder();
@@ -153,10 +151,7 @@ export class RpcServer {
       const fields = await this.runBeforeAuthorization(() =>
         parseFields(request, sent, isQuery)
       );
-      const { calls, once, order } = fields;
-      if (order && typeof once === "object") {
-        ticket = this.#gate.enter(once.nonce, order.first + calls.length - 1);
-      }
+      ticket = this.#gate.enter(fields);
       const parsed = { target, fields, ticket };
       const thrown: unknown[] = [];
       const pending = await this.#authorizer.admitAll(
@@ -241,7 +236,7 @@ export class RpcServer {
    * memory.
    */
   async *#serveInParts(
-    request: RequestState,
+    request: ParsedRequest,
     first: DecidedCalls,
     pending: PendingDecisions,
   ): AsyncGenerator<Uint8Array, void> {
@@ -256,33 +251,16 @@ export class RpcServer {
 
   /** Runs admitted calls, after those that must precede them. */
   async #run(
-    request: RequestState,
+    { fields, target, ticket }: ParsedRequest,
     { admissions, undecidedAt }: DecidedCalls,
     wantsCbor = false,
   ): Promise<ResponseBody> {
-    const { fields, target, ticket } = request;
-    const { once, order } = fields;
     const { calls } = await target.open();
-    let session: SessionRange | undefined;
-    if (order && typeof once === "object") {
-      const from = admissions.findIndex(isAdmitted);
-      // A command that is still undecided keeps its number, and so do the later ones.
-      const to = undecidedAt ?? admissions.length;
-      const place = {
-        // The log must not reveal the nonce, and a longer name would shrink results.
-        client: digestJson(once.nonce).slice(0, 16),
-        afterIndex: once.afterIndex,
-        first: order.first + from,
-        after: request.after ?? order.after,
-      };
-      session = { from, place, to };
-      await this.#gate.waitFor(
-        once.nonce,
-        place.after,
-        () => calls.findNewest(place),
-      );
-      request.after = order.first + to - 1;
-    }
+    const from = admissions.findIndex(isAdmitted);
+    // A command that is still undecided keeps its number, and so do the later ones.
+    const to = undecidedAt ?? admissions.length;
+    const session = ticket &&
+      { from, to, place: await ticket.wait(calls, from, to) };
     return await this.#host.budget.run(() => {
       const served = calls.run(admissions, fields, { session, wantsCbor });
       if (undecidedAt === undefined) ticket?.pass();
@@ -291,7 +269,7 @@ export class RpcServer {
   }
 
   async #servePart(
-    request: RequestState,
+    request: ParsedRequest,
     decided: DecidedCalls,
   ): Promise<Iterable<Uint8Array> | AsyncIterable<Uint8Array>> {
     const { admissions, positions } = decided;

@@ -15,8 +15,10 @@ import golden from "../../support/golden/rpc_v1.json" with { type: "json" };
 import goldenCbor from "../../support/golden/rpc_v1_cbor.json" with {
   type: "json",
 };
+import goldenNumbered from "../../support/golden/rpc_v1_numbered.json" with {
+  type: "json",
+};
 import { present } from "../../support/present.ts";
-import { refuseCbor } from "../../support/rpc/requests.ts";
 
 const CBOR = "application/cbor";
 const EVENTS = "text/event-stream";
@@ -119,7 +121,7 @@ function decode(type: string, body: string): Record<string, unknown> {
 
 /** Replaces the values that differ between runs or releases with their types. */
 function mask(value: unknown, key = ""): unknown {
-  if (/^(?:nonce|lane|sequence|timeoutMs|index|indexMs|message)$/.test(key)) {
+  if (/^(?:nonce|afterMs|timeoutMs|index|indexMs|message)$/.test(key)) {
     return typeof value;
   }
   if (Array.isArray(value)) return value.map((item) => mask(item));
@@ -145,24 +147,22 @@ function extend(type: string, body: string): BodyInit {
     : JSON.stringify(fields);
 }
 
+function hasSession(body: unknown): boolean {
+  return typeof Object(body).once === "object";
+}
+
 describe("Version 1 of the remote protocol", () => {
   for (const isLater of [false, true]) {
     const release = isLater ? "a later release" : "0.1.0";
 
-    it(`lets the client call a member of ${release}`, async () => {
-      const requests: unknown[] = [];
-      await makeCalls((path, init) => {
-        const { body, status, type } =
-          present(golden.client[requests.length]).response;
-        const isCbor = init.body instanceof Uint8Array;
-        if (isCbor && type !== EVENTS) return refuseCbor();
-        const accept = new Headers(init.headers).get("accept");
-        requests.push({
-          // A member of 0.1.0 ignores this parameter.
-          path: path.replace("?exact=", ""),
-          accept,
-          body: isCbor ? CBOR : JSON.parse(`${init.body ?? null}`),
-        });
+    it(`lets the client read the responses of ${release}`, async () => {
+      const sent: string[] = [];
+      let count = 0;
+      await makeCalls((_, init) => {
+        const { body, status, type } = present(golden.client[count++]).response;
+        if (init.body) {
+          sent.push(Buffer.from(init.body as Uint8Array).toString("hex"));
+        }
         const bytes = isLater
           ? extend(type, body)
           : Buffer.from(body, type === CBOR ? "hex" : "utf8");
@@ -171,16 +171,8 @@ describe("Version 1 of the remote protocol", () => {
           headers: { "content-type": type },
         });
       });
-      const expected = golden.client.map(({ request }) => {
-        const { calls, hints, once, type } = Object(request.body);
-        if (type === "live") return { ...request, body: CBOR };
-        // Several commands now have an order, and refuse parts.
-        if (typeof once !== "object" || calls.length === 1) return request;
-        const order = { lane: 1, sequence: 0 };
-        const changed = { hints: { ...hints, acceptsParts: false, order } };
-        return { ...request, body: { ...Object(request.body), ...changed } };
-      });
-      assertEquals(mask(requests), mask(expected));
+      const fieldsOf = (hex: string) => mask(decode(CBOR, hex));
+      assertEquals(sent.map(fieldsOf), goldenNumbered.map(fieldsOf));
     });
 
     it(`lets a member serve the callers of ${release}`, async () => {
@@ -189,6 +181,7 @@ describe("Version 1 of the remote protocol", () => {
         const { accept, body, path } = request;
         // A live result in plain JSON has no `undefined` properties.
         if (body && response.body.includes(`"a":{"$undefined"`)) continue;
+        if (hasSession(body)) continue;
         const hints = isLater
           ? { hints: { ...Object(body).hints, later: 1 } }
           : {};
@@ -217,43 +210,36 @@ describe("Version 1 of the remote protocol", () => {
 
 describe("The CBOR requests of version 1", () => {
   const posts = golden.client.filter(({ request }) => request.body);
-  const fieldsOf = (hex: string) => {
-    const fields = decode(CBOR, hex);
-    if (fields.type === "live") delete fields.hints;
-    // The number of a lane is random.
-    Object(Object(fields.hints).order).lane = 0;
-    return mask(fields);
-  };
 
-  it("are what the client sends", async () => {
-    const sent: string[] = [];
-    let count = 0;
-    await makeCalls((_, init) => {
-      const { body, status, type } = present(golden.client[count++]).response;
-      if (init.body) {
-        sent.push(Buffer.from(init.body as Uint8Array).toString("hex"));
+  for (const requests of [goldenNumbered, goldenCbor]) {
+    const isNumbered = requests === goldenNumbered;
+    const name = isNumbered
+      ? "get the same responses as their JSON"
+      : "are refused only if they have commands without numbers";
+
+    it(name, async () => {
+      await using served = await startApp();
+      for (const [at, { request, response }] of posts.entries()) {
+        const actual = await served.app.request(request.path, {
+          method: "POST",
+          headers: { accept: request.accept ?? "*/*", "content-type": CBOR },
+          body: Buffer.from(present(requests[at]), "hex"),
+        });
+        if (!isNumbered && hasSession(request.body)) {
+          assertEquals((await actual.json()).error.code, "unsupportedProtocol");
+          continue;
+        }
+        const { status, type } = response;
+        assertEquals(actual.status, status);
+        const text = await readBody(
+          actual,
+          () => served.member.commands.put(0),
+        );
+        assertObjectMatch(
+          Object(mask(decode(type, text))),
+          Object(mask(decode(type, response.body))),
+        );
       }
-      const bytes = Buffer.from(body, type === CBOR ? "hex" : "utf8");
-      return new Response(bytes, { status, headers: { "content-type": type } });
     });
-    assertEquals(sent.map(fieldsOf), goldenCbor.map(fieldsOf));
-  });
-
-  it("get the same responses as their JSON", async () => {
-    await using served = await startApp();
-    for (const [at, { request, response }] of posts.entries()) {
-      const actual = await served.app.request(request.path, {
-        method: "POST",
-        headers: { accept: request.accept ?? "*/*", "content-type": CBOR },
-        body: Buffer.from(present(goldenCbor[at]), "hex"),
-      });
-      const { status, type } = response;
-      assertEquals(actual.status, status);
-      const text = await readBody(actual, () => served.member.commands.put(0));
-      assertObjectMatch(
-        Object(mask(decode(type, text))),
-        Object(mask(decode(type, response.body))),
-      );
-    }
-  });
+  }
 });

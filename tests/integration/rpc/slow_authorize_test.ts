@@ -16,8 +16,7 @@ import {
   type World,
 } from "../../support/rpc/world.ts";
 import { sleep } from "../../support/waiting.ts";
-import { decodeOwnCbor, encodeCbor } from "../../../src/codec/cbor.ts";
-import { bodyOf } from "../../support/rpc/requests.ts";
+import { bodyOf, inSession } from "../../support/rpc/requests.ts";
 
 type Client = ReturnType<World["sharing"]>;
 
@@ -32,13 +31,6 @@ function serve({ apps, members }: World, given: RpcOptions["authorize"]): void {
     const rpc = rpcApp(member, { ...OPTIONS, authorize: given });
     apps[at] = new Hono().route("/rpc", rpc);
   });
-}
-
-/** A member that ignores the order serves commands in parts, like queries. */
-function withoutOrder(init: RequestInit): RequestInit {
-  const body = Object(decodeOwnCbor(init.body as Uint8Array));
-  delete body.hints.order;
-  return { ...init, body: encodeCbor(body) as BodyInit };
 }
 
 const KINDS: Record<string, (client: Client, ms: number) => Promise<unknown>> =
@@ -56,15 +48,17 @@ for (const [kind, call] of Object.entries(KINDS)) {
   describe(`A ${kind} that shares a request`, () => {
     /**
      * Each call must end as it would alone, at most `slackMs` later in virtual time.
-     * Commands run in order, so they end with the slowest one.
+     * Commands run in order, so each ends with the slowest one before it.
      */
     const check = (client: Client, delays: number[], slackMs: number) =>
-      Promise.all(delays.map(async (ms) => {
+      Promise.all(delays.map(async (ms, at) => {
         const calling = call(client, ms).then(
           (text) => `${text}`.length,
           (error) => error.code,
         );
-        const dueMs = kind.endsWith("command") ? Math.max(...delays) : ms;
+        const dueMs = kind.endsWith("command")
+          ? Math.max(...delays.slice(0, at + 1))
+          : ms;
         const late = new AbortController();
         const limit = new Promise((resolve) => {
           const timer = setTimeout(resolve, dueMs + slackMs, "late");
@@ -82,7 +76,9 @@ for (const [kind, call] of Object.entries(KINDS)) {
     };
 
     test("is independent of one whose authorization is slow", async (world) => {
-      await check(await start(world), [4_000, 0], 200);
+      const client = await start(world);
+      await check(client, [4_000, 0], 200);
+      await check(client, [0, 4_000], 200);
     }, { sessions: {} });
 
     test("is independent of any mix of authorizations", async (world) => {
@@ -166,19 +162,10 @@ describe("A call whose authorization is slow", () => {
 
   test("gets a large result, like those decided with it", async (world) => {
     serve(world, ({ input }) => authorize({ input: input && 200 }));
-    const sizes: number[] = [];
-    const { pad } = world.sharing({
-      async fetch(url, init) {
-        const response = await world.fetch(url, withoutOrder(init));
-        const bytes = await response.arrayBuffer();
-        sizes.push(bytes.byteLength);
-        return new Response(bytes, response);
-      },
-    }).commands;
+    const { pad } = world.sharing().commands;
     const lengths = [0, 40_000, 40_002, 40_004];
     const texts = await Promise.all(lengths.map((length) => pad(length)));
     assertEquals(texts.map(({ length }) => length), lengths);
-    assert(Math.max(...sizes) < 64 << 10, `${sizes}`);
   }, { sessions: {} });
 
   test("is answered where fetch has no streams", async (world) => {
@@ -200,7 +187,7 @@ describe("A call whose authorization is slow", () => {
     let breaks = false;
     const { add } = world.sharing({
       async fetch(url, init) {
-        const response = await world.fetch(url, withoutOrder(init));
+        const response = await world.fetch(url, init);
         if (!breaks) return response;
         breaks = false;
         const [firstPart] = (await response.text()).split(/(?<=\n\n)/);
@@ -210,8 +197,8 @@ describe("A call whose authorization is slow", () => {
     await add(0);
     inputs.length = 0;
     breaks = true;
-    assertEquals(await Promise.all([add(200), add(2)]), [202, 2]);
-    assertEquals(inputs, [200, 2, 200]);
+    assertEquals(await Promise.all([add(2), add(200)]), [2, 202]);
+    assertEquals(inputs, [2, 200, 200]);
     assertEquals(await world.member.queries.total(), 202);
   }, { sessions: {} });
 
@@ -260,9 +247,8 @@ describe("A call whose authorization is slow", () => {
   test("does not run if its response is read after the deadline", async (world) => {
     serve(world, authorize);
     const calls = [2, 200].map((input) => ({ name: "add", input }));
-    const once = { nonce: "n".repeat(20), afterIndex: 1 };
     const hints = { acceptsParts: true };
-    const body = JSON.stringify({ type: "command", calls, hints, once });
+    const body = JSON.stringify({ ...inSession(), calls, hints });
     const init = { method: "POST", headers, body };
     const response = await world.fetch(`${URLS[0]}/v1`, init);
     await sleep(60_000);

@@ -14,8 +14,8 @@ import {
 } from "@balsa/raft";
 import { type Catalog, startCatalog } from "@balsa/raft/catalog";
 import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
-import { rpcApp } from "@balsa/raft/rpc";
 import { findCatalog } from "../../../src/catalog/host_catalog.ts";
+import type { CallOutcome } from "../../../src/codec/batch.ts";
 import { unwrapReply } from "../../../src/contracts/named_calls.ts";
 import {
   SCAN_TABLE,
@@ -23,7 +23,10 @@ import {
 } from "../../../src/machines/define/browse.ts";
 import { toBounds } from "../../../src/machines/define/store/keys.ts";
 import { TIMERS } from "../../../src/machines/define/timers/timer_table.ts";
-import type { ResponseBody } from "../../../src/rpc/protocol.ts";
+import type { RpcGroup } from "../../../src/host/access.ts";
+import type { AnyGroup } from "../../../src/host/raft_group.ts";
+import { digestJson } from "../../../src/rpc/server/admitted_calls.ts";
+import { describeOutcome } from "../../../src/rpc/server/bodies.ts";
 import { holdMove } from "../catalog/moves.ts";
 import { present } from "../present.ts";
 import { until } from "../waiting.ts";
@@ -197,21 +200,15 @@ const FAILURES: Sample = {
     machine.dueCommands = (...args) =>
       firesTimers ? dueCommands(...args) : undefined;
     const group = await host.startGroup({ ...MEMBER, group: 1, machine });
-    const expose = ["start", "fail", "overflow"] as const;
-    const app = rpcApp(group, { expose, authorize: () => "ada" });
+    const names = ["start", "fail", "overflow"];
+    // The samples hold the sessions that `rpcApp` derived from a caller and a nonce.
     const sendOnce = async (round: number) => {
-      const response = await app.request("/v1", {
-        method: "POST",
-        headers: { "content-type": "application/json" },
-        body: JSON.stringify({
-          type: "command",
-          calls: expose.map((name) => ({ name, input: null })),
-          once: { nonce: `${round}`.repeat(32), afterIndex: 0 },
-        }),
-      });
-      const body: ResponseBody = await response.json();
-      assert(body.results, body.error?.message);
-      return body.results.map((result) => result?.error?.code ?? result?.value);
+      const { result } = await (group as AnyGroup as RpcGroup).commandsOnce(
+        names.map((name) => ({ name, input: null, caller: "ada" })),
+        { client: digestJson(["ada", `${round}`.repeat(32)]), afterIndex: 0 },
+      );
+      return (result as CallOutcome[]).map(describeOutcome)
+        .map(({ error, value }) => error?.code ?? value);
     };
     await group.ready;
     const listStates = async () => {

@@ -126,7 +126,7 @@ function keepAdvancing(clock: ManualClock): () => void {
         () => advanceTo(time + Math.min(real.now() - since, MAX_TURN_MS)),
         1,
       );
-    } else setImmediate(advanceTo, time + TURN_MS);
+    } else setImmediate(advanceTo, Math.max(time + TURN_MS, clock.now()));
   };
   advanceTo(clock.now());
   return () => isStopped = true;

@@ -164,6 +164,7 @@ const rpcRoutes = (cursor: string): Route[] => [
       type: "command",
       calls: [{ ...CALL, idempotencyKey: "c" }],
       once: { nonce: "a", afterIndex: 1 },
+      order: { first: 2, after: 1, afterMs: 0 },
     },
   }],
   ["GET /v1", { query: { after: cursor } }],

@@ -8,6 +8,9 @@ export function createExtreme(depth = 100): unknown {
     : new Map([[0, createExtreme(depth - 1)]]);
 }
 
+/** A test on virtual time sets this, so that `work` takes the time that it is given. */
+export const blocking = { spend(_ms: number) {} };
+
 export const newCounter = defineMachine({
   state: { total: 0 },
   event: z.int(),
@@ -47,6 +50,10 @@ export const newCounter = defineMachine({
       },
     },
     pad: { input: z.int(), run: (_, length) => "x".repeat(length) },
+    work: {
+      input: z.int(),
+      run: (state, ms) => (blocking.spend(ms), ++state.total),
+    },
     grow: { run: () => createExtreme() },
     reset: { run: (state) => state.total = 0 },
   },
@@ -69,6 +76,7 @@ export const OPTIONS = {
     "pad",
     "page",
     "pay",
+    "work",
     "total",
     "at",
     "$watch",

@@ -35,9 +35,8 @@ export function bytesOf({ body }: RequestInit): Uint8Array {
     : new TextEncoder().encode(`${body}`);
 }
 
-/** Responds as a member does whose release reads only JSON. */
-export function refuseCbor(): Response {
-  const message = "Cannot read the request: it is not UTF-8";
-  const error = { code: "invalidCommand", message, outcome: "notAppended" };
-  return Response.json({ error }, { status: 400 });
+/** The fields that put a handwritten request with commands at a place in a session. */
+export function inSession(first = 1, afterIndex = 1, historyId?: string) {
+  const order = { first, after: 0, afterMs: 0, ...historyId && { historyId } };
+  return { type: "command", once: { nonce: "n", afterIndex }, order };
 }

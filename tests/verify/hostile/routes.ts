@@ -152,16 +152,23 @@ async function sendMalformed({ admin, random, rpc }: Target): Promise<void> {
   const bearer = (token: string) => ({ authorization: `Bearer ${token}` });
   for (let round = 0; round < 100; round++) {
     const once = `{"nonce":${or(`"${round}"`)},"afterIndex":${or("1")}}`;
+    const order = or(
+      `{"first":${or("2")},"after":${or("1")},"afterMs":${or("0")}}`,
+    );
     const row = `"table":${or('"rows"')},"key":${any()},"etag":${or('""')}`;
     const call = () => or(`{"name":${or('"echo"')},"input":${any()}}`);
     const list = or(`[${call()},null,${call()}]`);
     const hints = or(`{"isExact":${or("true")},"later":${any()}}`);
     const read = `{"name":${or('"cursor"')}}`;
     const bodies = [
-      `{"type":${or('"command"')},"calls":${list},"once":${or(once)}}`,
+      `{"type":${or('"command"')},"calls":${list},"once":${
+        or(once)
+      },"order":${order}}`,
       `{"type":"query","calls":${list},"timeoutMs":${any()}}`,
       `{"type":"query","calls":[${read},${call()}],"hints":${hints}}`,
-      `{"type":"command","calls":[${call()}],"once":${or(once)}}`,
+      `{"type":"command","calls":[${call()}],"once":${
+        or(once)
+      },"order":${order}}`,
       call(),
       `{"name":"order","input":${any()},"idempotencyKey":${any()}}`,
       `{"name":"cursor","consistency":${any()},"timeoutMs":${any()}}`,

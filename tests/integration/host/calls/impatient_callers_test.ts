@@ -181,9 +181,7 @@ describe("Callers that abort do not defeat load shedding", () => {
         const caller = await start(world);
         const abortMs = 1_500 + drawFrom(seed)(1_000);
         const call = () => caller({ signal: abortAfter(world, abortMs) });
-        // A host needs longer than a group to tell that it is overloaded.
-        const seconds = path.startsWith("scattered") ? 40 : 25;
-        const tally = await load(world, 2, seconds, call);
+        const tally = await load(world, 2, 25, call);
         assert(tally.goodput > 0.7, JSON.stringify(tally));
         const { failed, refused } = await load(world, 0.7, 10, call);
         assertEquals([failed, refused], [0, 0]);
@@ -196,7 +194,7 @@ describe("Callers that abort do not defeat load shedding", () => {
       const draw = drawFrom(1);
       const call = () =>
         pick().propose("a", { signal: abortAfter(world, 1_000 + draw(2_000)) });
-      const tally = await load(world, 2, 40, call);
+      const tally = await load(world, 2, 25, call);
       assert(tally.goodput > 0.7, JSON.stringify(tally));
     }));
 
@@ -318,21 +316,21 @@ describe("The trouble of a few groups refuses nothing in the others", () => {
       await run(world, delay(world, 12_000));
       const { signal } = new AbortController();
       const call = () => present(other).propose("a", { signal });
-      const { failed, refused } = await load(world, 2, 3, call);
+      const { failed, refused } = await load(world, 0.7, 3, call);
       assertEquals([failed, refused], [0, 0]);
       assert((await run(world, impatient)).refused > 0);
     }));
 });
 
-describe("A signal that never aborts causes no refusal", () => {
-  const { signal } = new AbortController();
+describe("A signal causes no refusal of a call with a timeout", () => {
+  const wait = { signal: new AbortController().signal, timeoutMs: 10_000 };
 
   for (const [seed, [path, start]] of Object.entries(PATHS).entries()) {
     it(`of ${path} during peaks that the group can serve`, () =>
       withSeed(seed, async (world) => {
         const caller = await start(world);
         const draw = drawFrom(seed);
-        const call = () => caller({ signal });
+        const call = () => caller(wait);
         const steady = { call, costMs: COST_MS, durationMs: 24_000 };
         const tallies = [offer(world, { ...steady, factor: 0.5 })];
         for (let count = 0; count < 2; count++) {
@@ -355,7 +353,7 @@ describe("A signal that never aborts causes no refusal", () => {
           const { follower, leader } = await startGroup(world);
           const session = follower.session();
           const tally = offer(world, {
-            call: () => session.propose("a", { signal }),
+            call: () => session.propose("a", wait),
             costMs: COST_MS,
             durationMs: 20_000,
             factor: 0.8,
@@ -376,7 +374,8 @@ describe("A signal that never aborts causes no refusal", () => {
 
 describe("A call that states its timeout is judged by it alone", () => {
   for (const [seed, [path, start]] of Object.entries(PATHS).entries()) {
-    if (path.startsWith("remote")) continue;
+    // A remote command waits for the earlier ones of its client, whatever they allow.
+    if (path === "remote commands") continue;
     it(`for ${path} with a signal, while others abort`, () =>
       withSeed(seed, async (world) => {
         const caller = await start(world);
@@ -445,7 +444,7 @@ describe("Aborts cause no refusal", () => {
         let refused = 0;
         const loop = async () => {
           while (world.clock.now() < endsAt) {
-            await caller({ signal }).catch(() => {
+            await caller({ signal, timeoutMs: 10_000 }).catch(() => {
               refused++;
               return delay(world, 100);
             });

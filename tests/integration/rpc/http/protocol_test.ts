@@ -1,5 +1,6 @@
 import { describe } from "node:test";
 import { assert, assertEquals, assertRejects } from "@std/assert";
+import { inSession } from "../../../support/rpc/requests.ts";
 import { RaftError } from "../../../../mod.ts";
 import { encodeCbor } from "../../../../src/codec/cbor.ts";
 import { assertMentions } from "../../../support/messages.ts";
@@ -50,7 +51,7 @@ describe("The remote protocol", () => {
 
   test("runs no command whose key is misspelt or misplaced, or that is sent as a query", async (world) => {
     const call = { name: "add", input: 1 };
-    const shared = { type: "command", once: { nonce: "a", afterIndex: 1 } };
+    const shared = inSession();
     for (
       const [code, body] of [
         ["invalidCommand", { ...call, idempotency_key: "a" }],

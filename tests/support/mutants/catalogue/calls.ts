@@ -28,8 +28,8 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
       find: `Math.min(askedMs, this.timeoutMs)`,
       replace: `askedMs`,
     }, {
-      find: `Math.min(deadline - now, this.timeoutMs);`,
-      replace: `deadline - now;`,
+      find: `Math.min(timeLeft(wait, now), this.timeoutMs);`,
+      replace: `timeLeft(wait, now);`,
     }],
   },
   {
@@ -43,13 +43,13 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     }],
   },
   {
-    id: "signal-is-always-short",
+    id: "signal-is-never-short",
     hazard: "H36",
-    what: "a brief peak refuses calls whose signal never aborts",
+    what: "a queue grows until every call is aborted before it runs",
     tests: IMPATIENT_TESTS,
     patches: [{
-      find: `now < this.#endsAt ? Math.min(leftMs, SIGNAL_TIMEOUT_MS) : leftMs`,
-      replace: `Math.min(leftMs, SIGNAL_TIMEOUT_MS)`,
+      find: `hasOnlySignal ? SIGNAL_TIMEOUT_MS : Infinity`,
+      replace: `Infinity`,
     }],
   },
   {
