@@ -15,6 +15,7 @@ import {
   NO_CALL,
 } from "../../codec/batch.ts";
 import { checkSize } from "../../codec/value_size.ts";
+import { copyError, isRaftError } from "../../contracts/errors.ts";
 import type { MemberContext } from "../context/context.ts";
 import type { Committed } from "../options.ts";
 import { Proposal } from "../writes/proposal.ts";
@@ -138,7 +139,10 @@ export class SessionPipeline<R> {
       request.mayBeEarly ||= outcomes.length === 0;
       learn(outcomes.length);
     }, (error) => {
-      request.error ??= error;
+      // Only a leader that knows no numbered batches refuses one with this code.
+      request.error ??= isRaftError(error, "unknownCommand")
+        ? copyError(error, { code: "unsupportedProtocol" })
+        : error;
       learn(0);
     }).then(() => {
       request.batchCount--;

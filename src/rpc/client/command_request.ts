@@ -42,6 +42,9 @@ interface SessionAnchor {
 
 /** `prepare` includes the inputs only if they fit in about one packet. */
 const SMALL_LENGTH = 1_500;
+/** An older member can only say which field it does not know. */
+const MISMATCH =
+  "Cannot run the command: the client, the member and its leader run different releases of Balsa. Upgrade the members, or reload or update the client";
 
 export class CommandRequest extends SharedRequest {
   /** True if the session has run its last number, so that no late copy can run. */
@@ -221,7 +224,10 @@ export class CommandRequest extends SharedRequest {
     const isRefused = this.#sentCount === 0 ||
       code === "groupMoved" && this.#hasMissedGroup(at) ||
       this.#sentCount === 1 && isUnacceptable;
-    return copyError(error, { outcome: isRefused ? "notAppended" : "unknown" });
+    return copyError(error, {
+      outcome: isRefused ? "notAppended" : "unknown",
+      ...code === "unsupportedProtocol" && { message: MISMATCH, cause: error },
+    });
   }
 
   /**

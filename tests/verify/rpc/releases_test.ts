@@ -5,10 +5,9 @@
 import { join } from "node:path";
 import { it } from "node:test";
 import { pathToFileURL } from "node:url";
-import { assert, assertEquals, assertRejects } from "@std/assert";
+import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import * as z from "zod";
 import type { ClientFor } from "../../../src/rpc/client/mod.ts";
-import type { RpcOptions } from "../../../src/rpc/mod.ts";
 import { MemoryNetwork, MemoryStorage } from "../../../src/testing/mod.ts";
 import { scaled } from "../../support/effort.ts";
 import { extractCommit } from "../../support/history.ts";
@@ -18,7 +17,7 @@ import { Random } from "../../support/random.ts";
 import { HOSTS, position, URLS } from "../../support/rpc/world.ts";
 import { sleep } from "../../support/waiting.ts";
 
-const EARLIER = "8c25bc277";
+const EARLIER = "bb4f2df53";
 const BURSTS = 12;
 const FAULT_RATE = 0.08;
 
@@ -27,12 +26,12 @@ type Age = "old" | "new";
 type Fetch = (url: string, init: RequestInit) => Promise<Response>;
 
 /** The earlier code is typed like the current one. */
-async function load(root: string) {
+async function load(root: string, client: string) {
   const from = (path: string) => import(pathToFileURL(join(root, path)).href);
   return {
     ...await from("mod.ts"),
     ...await from("src/member/start_member.ts"),
-    ...await from("src/rpc/client/client.ts"),
+    ...await from(client),
     ...await from("src/rpc/mod.ts"),
   } as
     & typeof import("../../../mod.ts")
@@ -42,8 +41,8 @@ async function load(root: string) {
 }
 
 const RELEASES = {
-  old: await load(extractCommit(EARLIER)),
-  new: await load("."),
+  old: await load(extractCommit(EARLIER), "src/rpc/http_client.ts"),
+  new: await load(".", "src/rpc/client/client.ts"),
 };
 
 function defineJournal({ defineMachine, HandlerError }: Release) {
@@ -70,10 +69,7 @@ function defineJournal({ defineMachine, HandlerError }: Release) {
 
 type Client = ClientFor<ReturnType<typeof defineJournal>>;
 
-async function startCluster(
-  ages: readonly Age[],
-  authorize: RpcOptions["authorize"] = () => "ada",
-) {
+async function startCluster(ages: readonly Age[]) {
   const network = new MemoryNetwork({ wire: true });
   const releases = ages.map((age) => RELEASES[age]);
   const members = await Promise.all(
@@ -92,7 +88,7 @@ async function startCluster(
   const apps = releases.map(({ rpcApp }, at) =>
     rpcApp(present(members[at]), {
       expose: ["append", "ids", "cursor", "echo", "$watch"],
-      authorize,
+      authorize: () => "ada",
     })
   );
   const fetch: Fetch = async (url, init) =>
@@ -154,20 +150,24 @@ async function checkBursts(
 ): Promise<void> {
   const random = new Random(seed);
   await using cluster = await startCluster(ages);
+  await present(cluster.members[0]).transferLeadership(1);
   const copies: Promise<void>[] = [];
   const fetch = addFaults(cluster.fetch, random, copies);
   const { commands } = connect(age, fetch, seed % 3 === 0 ? "none" : "task");
   const { HandlerError } = RELEASES[age];
   const positions = new Map<number, number>();
+  const mismatched = new Set<number>();
   let count = 0;
   const append = async (id: number) => {
     const data = DATA[random.below(DATA.length)];
     const call = commands.append({ id, data }, { timeoutMs: 120_000 });
+    const result = await call.catch((error) => error);
+    // The load balancer may have picked only members of the other release.
+    if (result.code === "unsupportedProtocol") return void mismatched.add(id);
     if (data === "refuse") {
-      const error = await assertRejects(() => call, HandlerError);
-      return assertEquals([error.code, error.data], ["refused", id]);
+      assert(result instanceof HandlerError);
+      return assertEquals([result.code, result.data], ["refused", id]);
     }
-    const result = await call;
     assertEquals(result.data, data);
     positions.set(result.at, id);
   };
@@ -181,21 +181,28 @@ async function checkBursts(
       const leader = present(
         cluster.members.find((it) => it.status().role === "leader"),
       );
-      await leader.transferLeadership(leader.id % HOSTS.length + 1);
+      // The commands of a new client need a new leader.
+      const next = [1, 2].map((step) => (leader.id + step - 1) % HOSTS.length)
+        .find((at) => age === "old" || ages[at] === "new");
+      await leader.transferLeadership(present(next) + 1);
     }
     await Promise.all(calls);
   }
   await Promise.all(copies);
   // Each acknowledged command is where its result says, and nowhere else.
   const ids = await present(cluster.members[0]).queries.ids();
-  assertEquals(new Map(ids.entries()), positions);
+  assertEquals(
+    new Map(ids.entries().filter(([, id]) => !mismatched.has(id))),
+    positions,
+  );
+  assert(mismatched.size < count / 2, `${mismatched.size} of ${count}`);
   assertEquals(new Set(ids).size, ids.length);
-  if (age === "new") assertEquals(ids, ids.toSorted((a, b) => a - b));
+  assertEquals(ids, ids.toSorted((a, b) => a - b));
 }
 
 async function checkReads(age: Age, ages: readonly Age[]): Promise<void> {
   await using cluster = await startCluster(ages);
-  const { commands, live, queries, watch } = connect(
+  const { live, queries, watch } = connect(
     age,
     cluster.fetch,
     "task",
@@ -208,97 +215,49 @@ async function checkReads(age: Age, ages: readonly Age[]): Promise<void> {
       break;
     }
   }
-  await commands.append({ id: 7, data: null });
+  await present(cluster.members[0]).commands.append({ id: 7, data: null });
   for await (const { event } of watch({ after })) return assertEquals(event, 7);
   assert(false, "The feed has ended");
 }
 
 const PAIRS: readonly [Age, Age[]][] = [
+  ["old", ["new", "old", "new"]],
+  ["old", ["old", "old", "new"]],
+  ["new", ["new", "old", "new"]],
+];
+const MISMATCHES: readonly [Age, Age[]][] = [
   ["old", ["new", "new", "new"]],
   ["new", ["old", "old", "old"]],
-  ["old", ["new", "old", "new"]],
-  ["new", ["new", "old", "new"]],
-  ["new", ["old", "new", "old"]],
+  ["new", ["old", "new", "new"]],
 ];
 
-for (const [age, ages] of PAIRS) {
-  const pair = `The ${age} client, with ${ages.join(", ")} members,`;
+const describePair = (age: Age, ages: readonly Age[]) =>
+  `The ${age} client, with ${ages.join(", ")} members,`;
 
-  it(`${pair} reads queries, live queries and the feed`, () =>
+for (const [age, ages] of [...PAIRS, ...MISMATCHES]) {
+  it(`${describePair(age, ages)} reads queries, live queries and the feed`, () =>
     withVirtualTime(() => checkReads(age, ages)));
+}
 
+for (const [age, ages] of PAIRS) {
   for (let seed = 1; seed <= scaled(20); seed++) {
-    it(`${pair} runs each command once under faults, seed ${seed}`, () =>
+    it(`${describePair(age, ages)} runs each command once under faults, seed ${seed}`, () =>
       withVirtualTime(() => checkBursts(age, ages, seed)));
   }
 }
 
-/** As JSON, this exceeds the request limit of an old member. */
-const LARGE = { id: 1, data: new Uint8Array(900_000) };
-
-it("A new client says that a large input needs a new member", () =>
-  withVirtualTime(async () => {
-    await using cluster = await startCluster(["old", "old", "old"]);
-    const { commands } = connect("new", cluster.fetch, "task");
-    const { code, outcome } = await assertRejects(
-      () => commands.append(LARGE),
-      RELEASES.new.RaftError,
-      "Upgrade the members",
-    );
-    assertEquals([code, outcome], ["unsupportedProtocol", "notAppended"]);
-    const data = { token: undefined };
-    assertEquals(await commands.append({ id: 2, data }), { at: 0, data });
-  }));
-
-it("A new client finds the new member for a large input", () =>
-  withVirtualTime(async () => {
-    await using cluster = await startCluster(["old", "old", "new"]);
-    const { commands } = connect("new", cluster.fetch, "task");
-    assertEquals((await commands.append(LARGE)).at, 0);
-  }));
-
-it("A new client keeps up a steady rate with distant old members", () =>
-  withVirtualTime(async () => {
-    await using cluster = await startCluster(["old", "old", "old"]);
-    const fetch: Fetch = (url, init) =>
-      sleep(150).then(() => cluster.fetch(url, init));
-    const { commands } = connect("new", fetch, "task");
-    const calls = [];
-    for (let id = 0; id < 600; id++) {
-      const call = commands.append({ id, data: null });
-      calls.push(call.then(({ at }) => at === id, () => false));
-      await sleep(25);
-    }
-    assertEquals((await Promise.all(calls)).filter((it) => !it).length, 0);
-  }));
-
-it("A new client keeps its order if old members authorize slowly", () =>
-  withVirtualTime(async () => {
-    const random = new Random(1);
-    await using cluster = await startCluster(
-      ["old", "old", "old"],
-      () => sleep(random.below(300)).then(() => "ada"),
-    );
-    const { commands, queries } = connect("new", cluster.fetch, "task");
-    const ids = Array.from({ length: 20 }, (_, id) => id);
-    await Promise.all(ids.map((id) => commands.append({ id, data: null })));
-    assertEquals(await queries.ids(), ids);
-  }));
-
-it("A new member keeps the order of commands that were sent as JSON", () =>
-  withVirtualTime(async () => {
-    let refusalCount = 0;
-    await using cluster = await startCluster(["old", "new", "new"], () => {
-      if (refusalCount-- <= 0) return "ada";
-      throw new RELEASES.new.RaftError("noLeader", "Still starting");
-    });
-    let backend = URLS[0];
-    const fetch: Fetch = (_, init) => cluster.fetch(`${backend}/v1`, init);
-    const { commands, queries } = connect("new", fetch, "task");
-    // All addresses lead to the old member at first, as through a load balancer.
-    for (const _ of URLS) await queries.ids();
-    await commands.append({ id: 0, data: null });
-    [backend, refusalCount] = [URLS[1], 1];
-    await Promise.all([1, 2].map((id) => commands.append({ id, data: null })));
-    assertEquals(await queries.ids(), [0, 1, 2]);
-  }));
+for (const [age, ages] of MISMATCHES) {
+  it(`${describePair(age, ages)} is told why its commands do not run`, () =>
+    withVirtualTime(async () => {
+      await using cluster = await startCluster(ages);
+      await present(cluster.members[0]).transferLeadership(1);
+      const { commands, queries } = connect(age, cluster.fetch, "task");
+      const { code, message } = await assertRejects(
+        () => commands.append({ id: 1, data: null }),
+        RELEASES[age].RaftError,
+      );
+      assertEquals(code, "unsupportedProtocol");
+      assertMatch(message, /or update the client/);
+      assertEquals(await queries.ids(), []);
+    }));
+}
