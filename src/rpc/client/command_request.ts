@@ -32,6 +32,15 @@ export interface SessionPlace {
   readonly findPredecessor: () => Record<"last" | "deadline", number>;
   /** Lets later requests go ahead, although this one is still retried. */
   readonly release: () => void;
+  readonly progress: SessionProgress;
+}
+
+/** What the responses to all requests of a session have shown. */
+export interface SessionProgress {
+  /** The newest number that has run in any log. */
+  newest: number;
+  /** The latest response that has reported a restore, and the log that it has replaced. */
+  restore?: ResponseBody & { readonly replacedId: string };
 }
 
 /** A committed index, and the log that it belongs to. */
@@ -78,6 +87,7 @@ export class CommandRequest extends SharedRequest {
           (attempt) => this.#prepare(attempt).catch(toLocalFailure),
         )
         : { historyId, index };
+      this.#followRestore();
       await this.exchange(
         "write",
         (attempt) =>
@@ -136,7 +146,7 @@ export class CommandRequest extends SharedRequest {
     const failures = new Map<number, Failure>();
     let isHandedBack = false;
     const settle = (part: ReadResponse) => {
-      this.#observe(part.body);
+      this.#observe(part.body, historyId);
       isHandedBack ||= [...part.outcomes.values()].includes(null);
       this.#settle(part, failures);
     };
@@ -154,13 +164,34 @@ export class CommandRequest extends SharedRequest {
     return failure || { value: undefined, leader };
   }
 
-  #observe({ historyId, newest = 0, restoredThrough }: ResponseBody): void {
-    this.isRecorded ||= newest >= this.#place.first + this.calls.length - 1;
-    if (restoredThrough === undefined || this.#anchor === undefined) return;
+  /** @param namedId The log that the attempt has named. */
+  #observe(body: ResponseBody, namedId = ""): void {
+    const { newest = 0, restoredThrough } = body;
+    const { first, progress } = this.#place;
+    progress.newest = Math.max(progress.newest, newest);
+    if (restoredThrough !== undefined) {
+      progress.restore = { ...body, replacedId: namedId };
+    }
+    // A replaced log stops no late copy that names the new one.
+    this.isRecorded ||= namedId !== progress.restore?.replacedId &&
+      newest >= first + this.calls.length - 1;
+  }
+
+  /** Moves to the new log, if a restore has replaced that of the anchor. */
+  #followRestore(): void {
+    const { first, progress: { newest, restore } } = this.#place;
+    if (!restore || restore.replacedId !== this.#anchor?.historyId) return;
+    const { historyId, newest: kept = 0, restoredThrough = 0 } = restore;
     // The index may be ahead of the new log. The start of that log precedes every
     // copy of this request there, which a recent index might not.
     const index = Math.min(this.#anchor.index, restoredThrough);
     this.#anchor = { historyId, index };
+    this.isRecorded = false;
+    // The new log would run these numbers again, after their successors.
+    this.calls.forEach((call, at) => {
+      if (!call || first + at <= kept || first + at > newest) return;
+      this.take(at).reject(rolledBack());
+    });
   }
 
   /** @param failures Receives why each remaining command needs another attempt. */
@@ -265,5 +296,13 @@ export function waitedTooLong(): RaftError {
     "timeout",
     "Cannot send the command in order: its time has run out while it waited for an earlier one",
     { outcome: "notAppended" },
+  );
+}
+
+function rolledBack(): RaftError {
+  return new RaftError(
+    "sessionExpired",
+    "Cannot send the command again: its turn has passed, and a restore has discarded its outcome",
+    { outcome: "unknown" },
   );
 }

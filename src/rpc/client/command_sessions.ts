@@ -13,6 +13,7 @@ import { within } from "../../util/timers.ts";
 import {
   CommandRequest,
   rejectCommand,
+  type SessionProgress,
   waitedTooLong,
 } from "./command_request.ts";
 import {
@@ -89,6 +90,7 @@ class CommandSession {
   readonly #context: SessionContext;
   readonly #onIdle: (isInDoubt: boolean) => void;
   readonly #nonce: string;
+  readonly #progress: SessionProgress = { newest: 0 };
   /** The requests that later ones must not overtake, oldest first. */
   readonly #entries: QueueEntry[] = [];
   #lastNumber = 0;
@@ -205,6 +207,7 @@ class CommandSession {
         return { deadline, last: earlier.at(-1)?.last ?? 0 };
       },
       release: () => this.#remove(entry),
+      progress: this.#progress,
     });
   }
 

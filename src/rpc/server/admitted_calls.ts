@@ -133,7 +133,8 @@ export class AdmittedCalls {
       order?.historyId !== undefined && order.historyId !== runner.historyId
     ) {
       const { restoredThrough = 0 } = core.conf;
-      return { results, restoredThrough, ...this.#describeLog() };
+      const newest = session ? this.findNewest(session.place) : 0;
+      return { results, newest, restoredThrough, ...this.#describeLog() };
     }
     const pending = type === "query"
       ? readAll(run, calls, { consistency, wantsCbor })
