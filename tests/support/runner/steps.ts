@@ -123,6 +123,15 @@ export const STEPS: readonly Step[] = [
     ) => [`--workers ${CORES} --scenario moves ${seedRange(seed, 2_000)}`],
   }),
   campaign({
+    name: "sim:remote",
+    description:
+      "1,000 fresh seeds of remote commands during restores and moves",
+    program: SIMULATOR,
+    runs: (
+      seed,
+    ) => [`--workers ${CORES} --scenario remote ${seedRange(seed, 1_000)}`],
+  }),
+  campaign({
     name: "sim:machines",
     description: "Fresh seeds with the key-value machine and with SQLite",
     program: SIMULATOR,

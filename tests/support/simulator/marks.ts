@@ -475,8 +475,22 @@ export const DISCOVERY_MARKS = [
   "waitedForQuorum",
 ] as const;
 
-export type ScenarioMark =
-  (typeof DISCOVERY_MARKS | typeof MOVES_MARKS)[number];
+/** Marks of the scenario `remote`. */
+export const REMOTE_SCENARIO_MARKS = [
+  "remoteLogReplaced",
+  "remoteLateCopyMetNewLog",
+  "remoteRanAgainAfterRestore",
+  "remoteTurnDiscarded",
+  "remoteOutlastedRestore",
+  "remoteOutlastedMove",
+  "remoteMissedMove",
+] as const;
+
+export type ScenarioMark = (
+  | typeof DISCOVERY_MARKS
+  | typeof MOVES_MARKS
+  | typeof REMOTE_SCENARIO_MARKS
+)[number];
 
 export type Coverage = Readonly<
   Record<Mark | BankMark | RemoteMark | ScenarioMark, number>
@@ -488,6 +502,7 @@ export const ALL_MARKS = [
   ...BANK_MARKS,
   ...REMOTE_MARKS,
   ...DISCOVERY_MARKS,
+  ...REMOTE_SCENARIO_MARKS,
 ] as const;
 
 export function noMarks(): Coverage {

@@ -7,6 +7,7 @@ import { BandwidthScenario } from "./scenarios/bandwidth.ts";
 import { DiscoveryScenario } from "./scenarios/discovery.ts";
 import { MiddleboxScenario } from "./scenarios/middlebox.ts";
 import { MovesScenario } from "./scenarios/moves.ts";
+import { RemoteScenario } from "./scenarios/remote.ts";
 import type { SimResult } from "../../../src/simulator/simulate.ts";
 import { simulateScenario } from "./scenarios/simulate_scenario.ts";
 
@@ -16,6 +17,7 @@ export const CAMPAIGN_SCENARIOS = [
   "discovery",
   "bandwidth",
   "middlebox",
+  "remote",
 ] as const;
 
 export const SCENARIO_NAMES = [...CAMPAIGN_SCENARIOS, "sqlite"] as const;
@@ -35,6 +37,7 @@ export async function simulateNamed(
       discovery: DiscoveryScenario,
       middlebox: MiddleboxScenario,
       moves: MovesScenario,
+      remote: RemoteScenario,
     }[name];
   return await simulateScenario((...given) => new Scenario(...given), run);
 }

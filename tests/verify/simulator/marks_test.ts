@@ -7,6 +7,7 @@ import {
   ALL_MARKS,
   DISCOVERY_MARKS,
   noMarks,
+  REMOTE_SCENARIO_MARKS,
 } from "../../support/simulator/marks.ts";
 import { runBuiltin } from "../../support/simulator/run_builtin.ts";
 
@@ -22,7 +23,8 @@ describe("simulate()", () => {
       reached = addMarks(reached, marks);
     }
     const count = ALL_MARKS.filter((mark) => reached[mark] > 0).length;
-    const reachable = ALL_MARKS.length - DISCOVERY_MARKS.length;
+    const reachable = ALL_MARKS.length - DISCOVERY_MARKS.length -
+      REMOTE_SCENARIO_MARKS.length;
     assert(count > 0.5 * reachable, `${count} of ${reachable} marks`);
   });
 });

@@ -7,6 +7,7 @@ import {
   type BuiltinOverrides,
   runBuiltin,
 } from "../../../support/simulator/run_builtin.ts";
+import { simulateNamed } from "../../../support/simulator/scenarios.ts";
 
 const overrides: BuiltinOverrides = {
   ticks: 600,
@@ -33,6 +34,18 @@ describe("The simulated remote client", () => {
       20,
       REMOTE_MARKS,
       (seed) => runBuiltin({ seed, overrides }),
+    );
+  });
+
+  it("keeps the order of commands across restores and moves", async () => {
+    await reachMarks(
+      20,
+      [
+        "remoteLateCopyMetNewLog",
+        "remoteOutlastedRestore",
+        "remoteOutlastedMove",
+      ],
+      (seed) => simulateNamed("remote", { seed }),
     );
   });
 });

@@ -326,7 +326,7 @@ function withFewerEvents(
 }
 
 /** A reliable network and disks. Reads stay slow, and so does a replay. */
-function withoutFaults(options: InternalSimOptions): InternalSimOptions {
+export function withoutFaults(options: InternalSimOptions): InternalSimOptions {
   const { clock, core, disk, faults, host, protocol } = options;
   return {
     ...options,
