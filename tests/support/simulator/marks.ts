@@ -396,7 +396,7 @@ export const REMOTE_MARKS = [
   "remotePipelined",
   "remoteHeld",
   "remoteHandedBack",
-  "remoteInterrupted",
+  "remoteResentWithoutPredecessor",
   "remoteOvertaken",
   "remoteLateCopyOvertaken",
   "remoteCutOnLeader",

@@ -121,9 +121,8 @@ export class RemoteTraffic {
       this.#marks.hit("remoteKeyResent");
     }
     const previous = earlier.at(-1) as Write;
-    const wasAborted = !previous.hasEnded && previous.signal?.aborted;
-    if (wasAborted && previous.order.after > order.after) {
-      this.#marks.hit("remoteInterrupted");
+    if (previous.order.after > order.after) {
+      this.#marks.hit("remoteResentWithoutPredecessor");
     }
   }
 
@@ -166,8 +165,7 @@ export class RemoteTraffic {
     if (servedCount === 0) return;
     if (isRepeated) return marks.hit("remoteAnsweredFromTable");
     if (order.after > 0) marks.hit(isEarly ? "remoteHeld" : "remotePipelined");
-    const isOnlyCopy = earlier.length === 0 && write.arrivalCount === 1;
-    if (isOnlyCopy && commands.some((it) => it.wasCut && it.isDecided)) {
+    if (commands.some((it) => it.wasCut && it.isDecided)) {
       marks.hit(isLeader ? "remoteCutOnLeader" : "remoteCutOnFollower");
     }
   }
