@@ -207,8 +207,6 @@ function perEnv<Env extends object, T>(
         }, expected the bindings of the Worker`,
       );
     }
-    const value = created.get(env) ?? create(env);
-    created.set(env, value);
-    return value;
+    return created.getOrInsertComputed(env, create);
   };
 }

@@ -14,7 +14,6 @@ import type {
 } from "../contracts/storage.ts";
 import type { GroupId } from "../core/types.ts";
 import { runDetached } from "../util/async_context.ts";
-import { getOrAdd } from "../util/maps.ts";
 import type { HostEngine } from "./engine/host_engine.ts";
 import { StoragePurges } from "./engine/storage_purges.ts";
 import { Member } from "./member/member.ts";
@@ -112,7 +111,7 @@ export class HostGroups {
   /** Kept here, so that deduplication survives the restart of a group. */
   receivedRequestsOf(group: GroupId): ReceivedRequests {
     const create = () => new ReceivedRequests();
-    return getOrAdd(this.#receivedRequests, group, create);
+    return this.#receivedRequests.getOrInsertComputed(group, create);
   }
 
   /** Registers the groups that were found in the storage. */

@@ -29,7 +29,6 @@ import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
 import { checkCopy } from "../util/copies.ts";
 import { isObject } from "../util/is_object.ts";
 import { type Log, logOf } from "../util/log.ts";
-import { getOrAdd } from "../util/maps.ts";
 import { onStopRequest } from "../util/signals.ts";
 import { inParallel } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
@@ -391,7 +390,7 @@ class Shutdown {
     const members = listMembers(this.#target);
     const begun = new Map<AnyGroup, Promise<boolean>>();
     const once = (member: AnyGroup) =>
-      getOrAdd(begun, member, () => handOver(member));
+      begun.getOrInsertComputed(member, () => handOver(member));
     const paced = inParallel(members, MAX_HANDOVERS, async (member) => {
       // Skip followers, because `once` would cache their result, and they may
       // become leaders before the final pass below.

@@ -21,7 +21,6 @@ import {
 } from "../contracts/host_metrics.ts";
 import type { GroupEvent, GroupStatus } from "../contracts/status.ts";
 import type { GroupId, Role } from "../core/types.ts";
-import { getOrAdd } from "../util/maps.ts";
 import { RecentRate } from "../util/recent_rate.ts";
 import { type Candidate, chooseNotable } from "./notable_groups.ts";
 import { formatLabels, Histogram, type Labels, MetricsText } from "./text.ts";
@@ -288,7 +287,7 @@ export class RaftMetrics implements HostMetrics {
   }
 
   #count(name: keyof typeof COUNTERS, labels: Labels, count = 1): void {
-    const values = getOrAdd(this.#counts, name, () => new Map());
+    const values = this.#counts.getOrInsertComputed(name, () => new Map());
     const key = formatLabels(labels);
     values.set(key, (values.get(key) ?? 0) + count);
   }

@@ -37,7 +37,6 @@ import type {
   HostStatus,
 } from "../contracts/status.ts";
 import type { Envelope } from "../contracts/transport.ts";
-import { getOrAdd } from "../util/maps.ts";
 import { GroupThread } from "./group_thread.ts";
 import { checkStorages } from "./storage_set.ts";
 import type { WorkerThread } from "./threads.ts";
@@ -408,7 +407,7 @@ export class WorkerHost<M extends Machines = Machines>
     const parts = new Map<GroupThread, Envelope[]>();
     for (const envelope of envelopes) {
       const thread = this.#findThread(envelope.group);
-      getOrAdd(parts, thread, () => []).push(envelope);
+      parts.getOrInsert(thread, []).push(envelope);
     }
     for (const [thread, part] of parts) {
       // The messages are views into a buffer with one or more whole frames.

@@ -4,7 +4,6 @@
  *
  * @module
  */
-import { getOrAdd } from "../../src/util/maps.ts";
 import { removeIfExists, writeDurably } from "./durable_file.ts";
 import { isShortage } from "../common/errors.ts";
 import type { FrameChain } from "./format.ts";
@@ -52,7 +51,7 @@ export class SegmentIndexer implements LogObserver {
   written({ previous, records, source }: WrittenFrame): void {
     const before = { sequence: source.frame - 1, checksum: previous };
     const create = () => new SegmentIndexBuilder(before);
-    const builder = getOrAdd(this.#builders, source.segment, create);
+    const builder = this.#builders.getOrInsertComputed(source.segment, create);
     for (const record of records) builder.add(record, source);
   }
 

@@ -25,7 +25,6 @@ import { CLOCK } from "../../host/settings.ts";
 import { type Clock, systemClock } from "../../util/clock.ts";
 import { checkCopy } from "../../util/copies.ts";
 import { describeGroups, type NamedGroup } from "../../util/describe_groups.ts";
-import { getOrAdd } from "../../util/maps.ts";
 import { sleep } from "../../util/timers.ts";
 import {
   type BackupSource,
@@ -197,7 +196,7 @@ class Schedule {
     const find = () =>
       findSources(this.#owner).find(({ first }) => first === group);
     const create = () => new BackupSeries(find, this.#settings);
-    return getOrAdd(this.#series, group, create);
+    return this.#series.getOrInsertComputed(group, create);
   }
 
   #reportUncovered(sources: readonly BackupSource[]): void {

@@ -10,7 +10,6 @@ import { ownProblems, sizeOf } from "../../contracts/host_metrics.ts";
 import type { GroupStatus, MemberStatus } from "../../contracts/status.ts";
 import { accessOf, isHealthy } from "../../host/access.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
-import { getOrAdd } from "../../util/maps.ts";
 import type { Guard } from "../http/guard.ts";
 import type { HostView, ViewedGroup } from "./host_view.ts";
 import {
@@ -67,7 +66,7 @@ export class GroupSurvey {
       found.set(group, [text]);
     }
     for (const [text, groups] of findings) {
-      for (const group of groups) getOrAdd(found, group, () => []).push(text);
+      for (const group of groups) found.getOrInsert(group, []).push(text);
     }
     return await this.#mapGroups(({ group, member, name, selector }) => {
       const status = member?.status();
@@ -124,7 +123,7 @@ export class GroupSurvey {
     const findings = new Map<string, number[]>();
     await this.#mapGroups((listed) => {
       for (const text of inspect(listed, first)) {
-        getOrAdd(findings, text, () => []).push(listed.group);
+        findings.getOrInsert(text, []).push(listed.group);
       }
     });
     return [...findings];
@@ -145,7 +144,7 @@ function mergeMembers(texts: readonly string[]): string[] {
   const merged = new Map<string, string[]>();
   for (const text of texts) {
     const [what = "", ...id] = text.split(/(?<= on member) (\d+)$/, 2);
-    getOrAdd(merged, what, () => []).push(...id);
+    merged.getOrInsert(what, []).push(...id);
   }
   return [...merged].map(([what, ids]) =>
     `${what}${ids.length > 1 ? "s" : ""} ${ids.join(", ")}`.trimEnd()

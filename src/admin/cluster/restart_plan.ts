@@ -10,7 +10,6 @@ import { PROBE, PROBED } from "../../host/startup/discovery/protocol.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
 import { describeGroups } from "../../util/describe_groups.ts";
 import { nameGroup } from "../../util/group_selector.ts";
-import { getOrAdd } from "../../util/maps.ts";
 import { noop } from "../../util/tasks.ts";
 import type { HostView } from "./host_view.ts";
 import { type PeerOperation, shareOperation } from "./share_operation.ts";
@@ -128,7 +127,7 @@ function createPlanner(
           for (const one of found.groups) groups.set(JSON.stringify(one), one);
           for (const [version, numbers] of found.versions) {
             for (const group of numbers) {
-              getOrAdd(versions, group, () => new Map()).set(id, version);
+              versions.getOrInsert(group, new Map()).set(id, version);
             }
           }
           const { hasCaughtUp: ready = found.ready, holder, unreadyGroup } =
@@ -172,7 +171,7 @@ function listVersions(view: HostView): [number, number[]][] {
     const { id, members, ready, versions } = member.status();
     const role = members.find((one) => one.id === id)?.role;
     if (!ready || role !== "voter") continue;
-    getOrAdd(groups, versions?.own ?? 1, () => []).push(group);
+    groups.getOrInsert(versions?.own ?? 1, []).push(group);
   }
   return [...groups];
 }

@@ -20,7 +20,6 @@ import type {
   SnapshotWriter,
   SnapshotWriterOptions,
 } from "../../../src/contracts/storage.ts";
-import { getOrAdd } from "../../../src/util/maps.ts";
 import {
   describeIoError,
   errorCode,
@@ -454,7 +453,7 @@ export class SnapshotStore {
   #folder(group: GroupId): GroupFolder {
     const create = () =>
       new GroupFolder(this.#fileSystem, join(this.#root, String(group)));
-    return getOrAdd(this.#folders, group, create);
+    return this.#folders.getOrInsertComputed(group, create);
   }
 }
 
