@@ -33,12 +33,12 @@ type VoterVersions = Map<number, Map<number, number>>;
 const MIN_VOTERS = 3;
 
 const readinessSchema = z.object({
-  /** Also false if the member is reserved, for a planner without reservations. */
+  /** The planner of the previous release requires this field, but ignores it. */
   ready: z.boolean(),
-  hasCaughtUp: z.boolean().optional(),
+  hasCaughtUp: z.boolean(),
   unreadyGroup: z.string().optional(),
-  /** Who has reserved the member. Absent if its release has no reservations. */
-  holder: z.string().nullable().optional(),
+  /** Who has reserved the member. */
+  holder: z.string().nullable(),
   versions: z.array(z.tuple([z.int(), z.array(z.int())])),
   groups: z.array(z.object({
     group: z.int(),
@@ -130,10 +130,9 @@ function createPlanner(
               versions.getOrInsert(group, new Map()).set(id, version);
             }
           }
-          const { hasCaughtUp: ready = found.ready, holder, unreadyGroup } =
-            found;
+          const { hasCaughtUp: ready, holder, unreadyGroup } = found;
           const expected = id === own?.id ? own.holder : null;
-          const isReserved = holder !== undefined && holder !== expected;
+          const isReserved = holder !== expected;
           return {
             id,
             role,

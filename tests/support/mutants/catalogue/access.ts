@@ -54,7 +54,7 @@ export const ACCESS_BUGS: readonly Mutant[] = [
     what: "two rolling restarts may each stop a member",
     tests: ["tests/integration/admin/restart_plan_test.ts"],
     patches: [{
-      find: `holder !== undefined && holder !== expected`,
+      find: `holder !== expected`,
       replace: `false`,
     }],
   },
