@@ -37,6 +37,11 @@ export function isWitness(conf: ConfState, id: MemberId): boolean {
   return conf.witnesses.includes(id);
 }
 
+/** Returns the voters that are not witnesses, and so keep data and can lead. */
+export function dataVoters({ voters, witnesses }: ConfState): MemberId[] {
+  return voters.filter((id) => !witnesses.includes(id));
+}
+
 /**
  * The configuration, the progress of its members and the votes of an election.
  */

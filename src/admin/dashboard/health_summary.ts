@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { hasVote } from "../../catalog/reconcile/group_members.ts";
 import type { NamedGroup } from "../../util/describe_groups.ts";
 import { nameGroup } from "../../util/group_selector.ts";
 import { nameMembers } from "../../util/wording.ts";
@@ -91,7 +92,7 @@ export function summarizeHealth(
   const { advice, found } = findOutages(members);
   checkReleases(members, { found, advice });
   const problems = listProblems(members);
-  const voters = members.filter(({ kind }) => isVoter(kind));
+  const voters = members.filter(({ kind }) => hasVote({ role: kind }));
   const needed = Math.floor(voters.length / 2) + 1;
   const lost = PROBLEMS.flatMap(([state]) => idsIn(voters, state));
   /** Number of voters that may fail before writes stop. */
@@ -305,10 +306,6 @@ function checkGroups(
       "Wait a few seconds for the leader. Until then, writes to the group fail.",
     );
   }
-}
-
-export function isVoter(role: Report["members"][number]["role"]): boolean {
-  return role === "voter" || role === "witness";
 }
 
 function idsIn(members: readonly MemberHealth[], state: StateLabel): number[] {

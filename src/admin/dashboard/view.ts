@@ -4,12 +4,12 @@
  *
  * @module
  */
+import { hasVote } from "../../catalog/reconcile/group_members.ts";
 import { type EventLine, MAX_EVENTS, type Report } from "./report.ts";
 import { type Slot, SLOT_MS, SLOTS } from "./traffic.ts";
 import {
   type GroupView,
   type HealthSummary,
-  isVoter,
   type StateLabel,
   summarizeHealth,
 } from "./health_summary.ts";
@@ -71,7 +71,7 @@ function failsToWrite(reports: Reports, { leader }: Report): boolean {
 
 /** Returns true if writes wait because too few voters store them. */
 function isQuorumLagging({ commitIndex, lastIndex, members }: Report): boolean {
-  const voters = members.filter(({ role }) => isVoter(role));
+  const voters = members.filter(hasVote);
   const storing = voters.filter(({ lagging }) => !lagging);
   return commitIndex < lastIndex && storing.length * 2 <= voters.length;
 }
@@ -177,10 +177,8 @@ function classifyMember(
   }
   // Without a leader, only voters exchange messages.
   const isCutOff = leads ||
-    observer.leader === null && lastContactMs !== null && isVoter(role) &&
-      observer.members.some((own) =>
-        own.id === observer.id && isVoter(own.role)
-      );
+    observer.leader === null && lastContactMs !== null && hasVote({ role }) &&
+      observer.members.some((own) => own.id === observer.id && hasVote(own));
   if (isCutOff && !isHeard) return "Cut off";
   if (isIncompatible) return "Wrong release";
   return role === "staging" || state === "snapshot" ||

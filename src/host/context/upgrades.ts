@@ -13,7 +13,7 @@
 import { classifyRelease } from "../../contracts/envelopes.ts";
 import type { MachineVersions } from "../../contracts/state_machine.ts";
 import type { RawNode } from "../../core/raw_node.ts";
-import { jointVote } from "../../core/tracker.ts";
+import { dataVoters, jointVote } from "../../core/tracker.ts";
 import type { MemberId, Term } from "../../core/types.ts";
 import { isIncompatible } from "../../rsm/versions.ts";
 import type { Peers } from "../peers/peers.ts";
@@ -75,7 +75,9 @@ export class Upgrades {
     if (own > stored && this.#options.isHidden()) return true;
     const { heardAt, ticks } = this.#current;
     const isUnheard = (id: MemberId) => id !== core.id && !heardAt.has(id);
-    if (ticks < electionTicks && this.#eligible.some(isUnheard)) return true;
+    if (ticks < electionTicks && dataVoters(core.conf).some(isUnheard)) {
+      return true;
+    }
     const successors = this.#successors();
     // If no voter can take over, refuse requests rather than let them time out.
     if (isIncompatible(versions)) return successors.length > 0;
@@ -98,7 +100,7 @@ export class Upgrades {
     if (versions === null) return false;
     const rank = this.rankOf(id);
     return rank === Infinity ||
-      this.#eligible.some((other) =>
+      dataVoters(core.conf).some((other) =>
         (other === core.id || isAlive(other)) && this.rankOf(other) < rank
       );
   }
@@ -201,7 +203,7 @@ export class Upgrades {
   /** Returns the live voters that should lead instead of this member. */
   #successors(): MemberId[] {
     const rank = this.rankOf(this.#options.core.id);
-    return this.#eligible.filter((id) =>
+    return dataVoters(this.#options.core.conf).filter((id) =>
       id !== this.#options.core.id && this.#responds(id) &&
       this.rankOf(id) < rank &&
       !this.#options.core.status().progress.some((peer) =>
@@ -215,12 +217,6 @@ export class Upgrades {
     const { heardAt, ticks } = this.#current;
     return id === core.id ||
       ticks - (heardAt.get(id) ?? -Infinity) < electionTicks;
-  }
-
-  /** The voters that keep data, and so can lead. */
-  get #eligible(): MemberId[] {
-    const { voters, witnesses } = this.#options.core.conf;
-    return voters.filter((id) => !witnesses.includes(id));
   }
 
   get #current(): TermObservations {

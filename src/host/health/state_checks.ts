@@ -20,6 +20,7 @@ import {
   type ProposalOutcome,
   RaftError,
 } from "../../contracts/errors.ts";
+import { dataVoters } from "../../core/tracker.ts";
 import type { EntryId, LogIndex, MemberId } from "../../core/types.ts";
 import type { ChecksumEntry, ControlEntry } from "../../rsm/control_entries.ts";
 import { noop } from "../../util/tasks.ts";
@@ -182,7 +183,7 @@ export class StateChecks {
     if (!isOld) this.#checkedAt = index;
     if (!this.#isComparable) return;
     const own = Number(checksum) >>> 0;
-    const isReported = !isOld && this.#voters.includes(core.id);
+    const isReported = !isOld && dataVoters(core.conf).includes(core.id);
     this.#checks.push({ index, own, isReported, reports: new Map() });
     if (this.#checks.length > MAX_CHECKS) this.#checks.shift();
     if (!isReported) return;
@@ -206,7 +207,7 @@ export class StateChecks {
       else this.#dissenters.set(control.member, index);
     }
     if (index <= this.#agreedAt) return;
-    const voters = this.#voters;
+    const voters = dataVoters(this.#context.core.conf);
     const reports = [...check.reports.values()]
       .filter(({ member }) => voters.includes(member));
     const result = tally(reports, voters.length);
@@ -322,7 +323,7 @@ export class StateChecks {
 
   get #currentDissenters(): [member: MemberId, check: LogIndex][] {
     if (this.#dissenters.size === 0) return [];
-    const voters = this.#voters;
+    const voters = dataVoters(this.#context.core.conf);
     return [...this.#dissenters].filter(([id]) => voters.includes(id));
   }
 
@@ -384,12 +385,6 @@ export class StateChecks {
   get #copiedFrom(): readonly MemberId[] {
     const { core, runner } = this.#context;
     return runner.computedBy.filter((id) => id !== core.id);
-  }
-
-  /** The voters that are not witnesses. Witnesses have no state. */
-  get #voters(): readonly MemberId[] {
-    const { voters, witnesses } = this.#context.core.conf;
-    return voters.filter((id) => !witnesses.includes(id));
   }
 }
 

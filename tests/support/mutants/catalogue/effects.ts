@@ -204,8 +204,8 @@ export class Proposals`,
     what: "a new leader takes a voter that has not responded yet for gone",
     tests: upgradeTests,
     patches: [{
-      find: `ticks < electionTicks && this.#eligible.some(isUnheard)`,
-      replace: `ticks < 0 && this.#eligible.some(isUnheard)`,
+      find: `ticks < electionTicks && dataVoters(core.conf).some(isUnheard)`,
+      replace: `ticks < 0 && dataVoters(core.conf).some(isUnheard)`,
     }],
   },
   {
