@@ -8,6 +8,7 @@
  * @module
  */
 import { blake3 } from "@noble/hashes/blake3.js";
+import { joinBytes } from "../util/bytes.ts";
 
 /** A key for the tag, followed by one for the key stream. */
 export const SEAL_KEY_BYTES = 64;
@@ -25,10 +26,7 @@ export function seal(
   plain: Uint8Array,
 ): Uint8Array {
   const tag = computeTag(key, context, plain);
-  const sealed = new Uint8Array(TAG_BYTES + plain.length);
-  sealed.set(tag);
-  sealed.set(applyStream(key, tag, plain), TAG_BYTES);
-  return sealed;
+  return joinBytes([tag, applyStream(key, tag, plain)]);
 }
 
 /** Returns `undefined` unless `sealed` was made with this key and context. */
