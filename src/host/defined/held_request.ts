@@ -15,7 +15,7 @@ import { decodeOwnCbor } from "../../codec/cbor.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type { LogIndex } from "../../core/types.ts";
 import type { SessionRef } from "../../rsm/session_ref.ts";
-import type { PendingCall } from "../calls/pending_call.ts";
+import { PendingCall } from "../calls/pending_call.ts";
 import type { MemberContext } from "../context/context.ts";
 import type { AppendListener, ProposalWait } from "../writes/proposal.ts";
 
@@ -34,13 +34,13 @@ export interface RequestPlace {
 /** `undefined` means that a call has not run yet, and may be sent again. */
 export type HeldOutcome = CallOutcome | RaftError | undefined;
 
-export interface HeldCall {
+/** A call counts toward the member's limits only once it has `data`. */
+export class HeldCall extends PendingCall<void> {
   /** See `NumberedBatch`. */
-  readonly owner: number;
-  /** Set while the call counts toward the member's limits. */
-  accepted?: PendingCall<void> & { readonly data: Uint8Array };
+  owner = 0;
+  data: Uint8Array | undefined;
   /** Why this member has not accepted the call. */
-  refusal?: RaftError;
+  refusal: RaftError | undefined;
 }
 
 /** A request ends early once its results have this size, which bounds a response. */
@@ -71,7 +71,7 @@ export class HeldRequest {
   ) {
     this.place = place;
     this.calls = calls;
-    this.wait = wait;
+    this.wait = { ...wait, isRetryable: true };
     this.outcomes = calls.map(() => undefined);
   }
 

@@ -8,14 +8,14 @@ import { isOmitted } from "../../codec/batch.ts";
 import { digestValue } from "../../codec/value_hash.ts";
 import { isRaftError, type RaftError } from "../../contracts/errors.ts";
 import { noop } from "../../util/tasks.ts";
-import { PendingCall, PendingCalls } from "../calls/pending_call.ts";
+import { PendingCalls } from "../calls/pending_call.ts";
 import type { MemberContext } from "../context/context.ts";
 import type { AppendListener, ProposalWait } from "../writes/proposal.ts";
 import { expired, refusedByLeader } from "../writes/proposal_errors.ts";
 import type { Proposals } from "../writes/proposals.ts";
 import type { OwnSessionLimits } from "../writes/session_limits.ts";
 import {
-  type HeldCall,
+  HeldCall,
   type HeldOutcome,
   HeldRequest,
   type RequestPlace,
@@ -33,12 +33,10 @@ interface RemoteParts<R> {
   readonly sessionLimits: OwnSessionLimits;
 }
 
-type AcceptedCall = NonNullable<HeldCall["accepted"]>;
-
 export class RemoteSessions<R> {
   readonly #context: MemberContext;
   readonly #parts: RemoteParts<R>;
-  readonly #calls: PendingCalls<AcceptedCall>;
+  readonly #calls: PendingCalls<HeldCall>;
   /** A session is here only while this member holds one of its requests. */
   readonly #pipelines = new Map<string, SessionPipeline<R>>();
 
@@ -48,7 +46,7 @@ export class RemoteSessions<R> {
     this.#parts = parts;
     this.#calls = new PendingCalls({
       shedder: room.shedder,
-      onSettled: ({ data }) => room.unreserve(data.length),
+      onSettled: ({ data }) => room.unreserve(data?.length ?? 0),
       measured: { kind: "write", engine: context.engine },
     });
   }
@@ -67,13 +65,13 @@ export class RemoteSessions<R> {
     wait: ProposalWait,
     listener?: AppendListener,
   ): Promise<HeldOutcome[]> {
-    const held = calls.map((call): HeldCall | null =>
-      call && { owner: digestValue(call.caller) >>> 0 }
+    const held = calls.map((call) =>
+      call &&
+      Object.assign(new HeldCall(wait, noop, noop), {
+        owner: digestValue(call.caller) >>> 0,
+      })
     );
-    const request = new HeldRequest(place, held, {
-      ...wait,
-      isRetryable: true,
-    });
+    const request = new HeldRequest(place, held, wait);
     request.listener = listener;
     request.readStored(this.#context.runner);
     for (const [at, call] of held.entries()) {
@@ -82,7 +80,7 @@ export class RemoteSessions<R> {
     }
     const { client } = place;
     // If nothing here waits for its numbers, another member may yet accept it.
-    if (!this.#pipelines.has(client) && !held.some((call) => call?.accepted)) {
+    if (!this.#pipelines.has(client) && !held.some((call) => call?.data)) {
       return held.map((call, at) => request.outcomes[at] ?? call?.refusal);
     }
     const { proposals, sessionLimits } = this.#parts;
@@ -120,9 +118,9 @@ export class RemoteSessions<R> {
       const data = encode();
       const refusal = room.reserveBatched(data.length, wait);
       if (refusal !== null) throw refusal;
-      const ticket = room.shedder.admitCall(wait);
-      const pending = new PendingCall<void>(wait, noop, noop);
-      this.#calls.add(call.accepted = Object.assign(pending, { data, ticket }));
+      call.data = data;
+      call.ticket = room.shedder.admitCall(wait);
+      this.#calls.add(call);
     } catch (error) {
       call.refusal = error as RaftError;
       this.#calls.refuse(error).catch(noop);
@@ -130,16 +128,11 @@ export class RemoteSessions<R> {
   }
 
   #settle(call: HeldCall | null, outcome: HeldOutcome): HeldOutcome {
-    const { accepted } = call ?? {};
-    if (accepted === undefined) return outcome;
-    if (isRaftError(outcome)) this.#calls.reject(accepted, outcome);
-    else if (!outcome || isOmitted(outcome)) this.#calls.withdraw(accepted);
-    else if (outcome.refused === undefined) {
-      this.#calls.resolve(accepted, undefined);
-    } else {this.#calls.fail(
-        accepted,
-        refusedByLeader(outcome.refused, outcome),
-      );}
+    if (!call?.data) return outcome;
+    if (isRaftError(outcome)) this.#calls.reject(call, outcome);
+    else if (!outcome || isOmitted(outcome)) this.#calls.withdraw(call);
+    else if (!outcome.refused) this.#calls.resolve(call, undefined);
+    else this.#calls.fail(call, refusedByLeader(outcome.refused, outcome));
     return outcome;
   }
 }

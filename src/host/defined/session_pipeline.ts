@@ -22,7 +22,7 @@ import { Proposal } from "../writes/proposal.ts";
 import { expired } from "../writes/proposal_errors.ts";
 import { ENVELOPE_BYTES } from "../writes/proposal_room.ts";
 import type { Proposals } from "../writes/proposals.ts";
-import { type HeldRequest, toSession } from "./held_request.ts";
+import { type HeldCall, type HeldRequest, toSession } from "./held_request.ts";
 
 export class SessionPipeline<R> {
   /** By the number of their first call. Copies of a request may overlap. */
@@ -91,27 +91,22 @@ export class SessionPipeline<R> {
   #propose(request: HeldRequest): void {
     const context = this.#context;
     const { calls, place, unsentAt: at, wait } = request;
-    const owner = calls.find((call, position) => position >= at && call)?.owner;
+    const { owner = 0 } = calls.slice(at).find((call) => call) ?? {};
     const encoded: Uint8Array[] = [];
-    const accepted = [];
+    const accepted: HeldCall[] = [];
     let bytesLeft = context.settings.core.maxEntryBytes - ENVELOPE_BYTES;
     for (const call of calls.slice(at)) {
-      const data = call?.accepted?.data ?? NO_CALL;
-      bytesLeft -= data.length;
+      bytesLeft -= (call?.data ?? NO_CALL).length;
       if (bytesLeft < 0 || call && call.owner !== owner) break;
-      encoded.push(data);
-      if (call?.accepted) accepted.push(call.accepted);
+      encoded.push(call?.data ?? NO_CALL);
+      if (call?.data) accepted.push(call);
     }
-    const data = context.runner.codec.encodeBatch(
-      encodeNumbered(
-        {
-          after: request.predecessorOf(at, context.clock.now()),
-          owner: owner ?? 0,
-        },
-        encoded,
-      ),
-      toSession(place, at),
-    );
+    const after = request.predecessorOf(at, context.clock.now());
+    const data = context.runner.codec
+      .encodeBatch(
+        encodeNumbered({ after, owner }, encoded),
+        toSession(place, at),
+      );
     const { promise, reject, resolve } = Promise.withResolvers<Committed<R>>();
     const batch = new Proposal<R>(data, wait, resolve, reject);
     const learn = (ranCount: number) => {

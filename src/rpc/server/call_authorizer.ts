@@ -173,28 +173,25 @@ export class CallAuthorizer {
     });
     let hasCaller = false;
     let opened: Promise<void> | undefined;
+    const check = async () => {
+      const member = await routed.target.open(fields.timeoutMs);
+      if (fields.consistency !== "stale") checkStarted(member);
+    };
     // All calls get the same answer. Otherwise, later ones could overtake a refused one.
-    const open = () =>
-      opened ??= Promise.resolve(routed.target.open(fields.timeoutMs)).then(
-        (member) => {
-          if (fields.consistency !== "stale") checkStarted(member);
-        },
-      );
+    const open = () => opened ??= check();
     const start = (at: number, call: SentCall<unknown>) => {
       const startedAt = clock.now();
       const caller = this.#admit(routed, fields, call);
       const decide = (isAnswer: boolean) => {
-        const admission = this.#toAdmission(
-          routed.request,
-          fields,
-          call,
-          caller,
-          open,
-        )
-          .catch((error) => {
+        const admission = this.#toAdmission(call, caller, open).catch(
+          (error) => {
+            if (isRaftError(error)) {
+              return describeRefusal(error, routed, fields, isAnswer);
+            }
             thrown.push(error);
             return NOT_AUTHORIZED;
-          });
+          },
+        );
         pending.decide(at, admission, isAnswer ? clock.now() - startedAt : 0);
         return admission;
       };
@@ -234,42 +231,18 @@ export class CallAuthorizer {
   }
 
   async #toAdmission(
-    request: Request,
-    fields: Fields,
     { idempotencyKey, input: sent, name }: SentCall<unknown>,
     authorized: Promise<string>,
     open: () => Promise<void>,
   ): Promise<CallDecision> {
-    let caller: string | undefined;
-    try {
-      caller = await authorized;
-      await open();
-      return await this.#host.budget.run(() => {
-        if (sent !== undefined && !this.#exposed.get(name)?.schema) {
-          throw invalidInput(name, new TypeError(TAKES_NO_INPUT));
-        }
-        return {
-          name,
-          input: reviveInput(sent),
-          caller: caller as string,
-          idempotencyKey,
-        };
-      });
-    } catch (error) {
-      if (!isRaftError(error)) throw error;
-      // An earlier call with the key may have succeeded. `connect` sends its
-      // keys in the body, and sets `unknown` itself.
-      const hasKey = request.headers.has(KEY_HEADER.name);
-      const outcome = hasKey ? "unknown" : "notAppended";
-      const result = describeError(
-        error,
-        fields.type === "command" ? outcome : undefined,
-      );
-      const hasThrown = caller === undefined && fields.once &&
-        error.retryable &&
-        error.code !== "unknownCommand";
-      return hasThrown ? { error: { ...result.error, hasThrown } } : result;
-    }
+    const caller = await authorized;
+    await open();
+    return await this.#host.budget.run(() => {
+      if (sent !== undefined && !this.#exposed.get(name)?.schema) {
+        throw invalidInput(name, new TypeError(TAKES_NO_INPUT));
+      }
+      return { name, input: reviveInput(sent), caller, idempotencyKey };
+    });
   }
 
   /** Returns the identity of the caller. */
@@ -322,6 +295,22 @@ export class CallAuthorizer {
     }
     return caller;
   }
+}
+
+/** @param isAnswer False if the error is an exception of `authorize`, or precedes it. */
+function describeRefusal(
+  error: RaftError,
+  { request }: RoutedRequest,
+  { once, type }: Fields,
+  isAnswer: boolean,
+): Result {
+  if (type !== "command") return describeError(error);
+  // An earlier call with the key may have succeeded. `connect` sends its
+  // keys in the body, and sets `unknown` itself.
+  const hasKey = request.headers.has(KEY_HEADER.name);
+  const result = describeError(error, hasKey ? "unknown" : "notAppended");
+  const hasThrown = once && !isAnswer && error.code !== "unknownCommand";
+  return hasThrown ? { error: { ...result.error, hasThrown } } : result;
 }
 
 function identifyStream(name: string, sent: unknown, group?: string): string {
