@@ -382,7 +382,9 @@ export class Proposals<R> {
         this.#writeNumber = write;
         this.#writeBytes += writeCost(entries);
         const appended = chunk.slice(0, entries.length);
-        appended.forEach((it, at) => it.entryBytes = entries[at]?.length ?? 0);
+        appended.forEach((one, at) =>
+          one.entryBytes = entries[at]?.length ?? 0
+        );
         this.#markAppended(appended, "queued", outcome);
         if (entries.length < chunk.length) {
           this.#requeue(chunk.slice(entries.length));

@@ -105,18 +105,19 @@ export class CommandRequest extends SharedRequest {
   fail(thrown: unknown): void {
     // The error can be that of any attempt, or a copy with another outcome.
     const failures = this.#failures.get(thrown) ??
-      this.#failures.get(Object(thrown).cause);
+      this.#failures.get(isRaftError(thrown) && thrown.cause);
     this.calls.forEach((call, at) => {
       const error = failures?.get(at)?.error ?? thrown;
       if (call) rejectCommand(this.take(at), error, this.#sentCount > 0);
     });
   }
 
-  /** @param omitsInputs Sends only the names, to avoid uploading the inputs twice. */
+  /** @param maxLength Above it, only the names are sent, to avoid uploading inputs twice. */
   async #prepare(
     attempt: Attempt,
-    omitsInputs = lengthOf(this.openCalls) > SMALL_LENGTH,
+    maxLength = SMALL_LENGTH,
   ): Promise<Answer<SessionAnchor>> {
+    const omitsInputs = lengthOf(this.openCalls) > maxLength;
     const names = this.calls.map((call) => call && { name: call.sent.name });
     const failures = new Map<number, Failure>();
     const last = await this.post(
@@ -129,7 +130,7 @@ export class CommandRequest extends SharedRequest {
     const isBusy = (status === 429 || status > 500) && results.length <= 1;
     if (!omitsInputs || isBusy) this.#settle(last, failures);
     // A refusal may only mean that `authorize` needs the input.
-    else if (index === undefined) return await this.#prepare(attempt, false);
+    else if (index === undefined) return await this.#prepare(attempt, Infinity);
     const value = { historyId, index: index ?? 0 };
     // One admitted call is enough.
     const failure = index === undefined && this.#toFailure(last, failures);

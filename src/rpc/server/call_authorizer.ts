@@ -203,23 +203,14 @@ export class CallAuthorizer {
     // Until one call is admitted, `authorize` starts for one call at a time. An
     // anonymous request could otherwise put a hundred items in the queue for
     // unauthenticated work.
-    const startAll = async () => {
-      let isProbing = once === "prepare";
-      for (const [at, call] of calls.entries()) {
-        if (call === null) continue;
-        // Do not await `authorize`, so that the next call can start meanwhile.
-        const work = () => [start(at, call)] as const;
-        const [decision] =
-          await (hasCaller ? budget.run(work) : this.#bodies.admit(work));
-        if (!isProbing) continue;
-        // `prepare` runs no command, so it is enough that its first one is admitted.
-        const first = await decision;
-        if (isAdmitted(first)) return pending.decideRest(first);
-        isProbing = false;
-      }
+    const enqueue = (at: number, call: SentCall<unknown>) => {
+      // Do not await `authorize`, so that the next call can start meanwhile.
+      const work = () => [start(at, call)] as const;
+      return hasCaller ? budget.run(work) : this.#bodies.admit(work);
     };
-    if (once === "prepare") startAll().catch(noop);
-    else await startAll();
+    const starting = startAll(fields, pending, enqueue);
+    if (once === "prepare") starting.catch(noop);
+    else await starting;
     return pending;
   }
 
@@ -294,6 +285,24 @@ export class CallAuthorizer {
       );
     }
     return caller;
+  }
+}
+
+/** `prepare` runs no command, so it is enough that its first one is admitted. */
+async function startAll(
+  { calls, once }: Fields,
+  pending: PendingDecisions,
+  enqueue: (
+    at: number,
+    call: SentCall<unknown>,
+  ) => Promise<readonly [Promise<CallDecision>]>,
+): Promise<void> {
+  const probeAt = once === "prepare" ? calls.findIndex((call) => call) : -1;
+  for (const [at, call] of calls.entries()) {
+    if (call === null) continue;
+    const [deciding] = await enqueue(at, call);
+    const decision = at === probeAt ? await deciding : null;
+    if (isAdmitted(decision)) return pending.decideRest(decision);
   }
 }
 

@@ -88,7 +88,7 @@ class HostBodies {
   readonly large: LargeBodies;
 
   constructor(host: HostAccess) {
-    // Unauthenticated callers can cause this work, so it has its own lane in
+    // Unauthenticated callers can cause this work, so it has its own queue in
     // the budget and cannot starve admitted calls.
     this.reader = new BodyReader(
       host.clock,

@@ -36,7 +36,11 @@ export function bytesOf({ body }: RequestInit): Uint8Array {
 }
 
 /** The fields that put a handwritten request with commands at a place in a session. */
-export function inSession(first = 1, afterIndex = 1, historyId?: string) {
-  const order = { first, after: 0, afterMs: 0, ...historyId && { historyId } };
+export function inSession(
+  first = 1,
+  afterIndex = 1,
+  historyId: string | undefined = undefined,
+): Pick<RequestBody, "once" | "order" | "type"> {
+  const order = { first, after: 0, afterMs: 0, historyId };
   return { type: "command", once: { nonce: "n", afterIndex }, order };
 }
