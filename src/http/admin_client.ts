@@ -12,6 +12,7 @@ import { clip } from "../util/clip.ts";
 import { isLocalError, unwrapFetchError } from "../util/fetch_errors.ts";
 import { parseOrNull } from "../util/parse_json.ts";
 import { proxyHint } from "../util/proxy.ts";
+import { readChunks } from "../util/read_chunks.ts";
 import { redactUrls } from "../util/redact.ts";
 import { describeRedirect } from "../util/redirects.ts";
 import { within } from "../util/timers.ts";
@@ -193,27 +194,15 @@ export class AdminClient {
     body: ReadableStream<Uint8Array>,
     progress?: (bytes: number) => void,
   ): AsyncGenerator<Uint8Array, void, undefined> {
-    const { signal } = this.#options;
-    const reader = body.getReader();
-    // On Deno, an aborted request does not always end a read of its body.
-    const cancel = () => reader.cancel().catch(() => {});
-    signal?.addEventListener("abort", cancel);
-    if (signal?.aborted === true) cancel();
+    const limit = <T>(read: Promise<T>) =>
+      within(read, IDLE_MS).catch((cause) => {
+        throw this.#broken(cause);
+      });
     let done = 0;
-    try {
-      for (;;) {
-        const next = await within(reader.read(), IDLE_MS).catch((cause) => {
-          throw this.#broken(cause);
-        });
-        signal?.throwIfAborted();
-        if (next.done) return;
-        done += next.value.length;
-        progress?.(done);
-        yield next.value;
-      }
-    } finally {
-      signal?.removeEventListener("abort", cancel);
-      cancel();
+    for await (const chunk of readChunks(body, this.#options.signal, limit)) {
+      done += chunk.length;
+      progress?.(done);
+      yield chunk;
     }
   }
 

@@ -48,7 +48,12 @@ export function removeOnAbort(signal: AbortSignal, onAbort: () => void): void {
 /** See {@linkcode joinSignals}. */
 export interface JoinedSignal {
   readonly signal: AbortSignal;
-  /** Removes the listeners. Call this once the signal is no longer needed. */
+  /** Aborts the joined signal, but not the given ones. */
+  readonly abort: (reason?: unknown) => void;
+  /**
+   * Removes the listeners. Call this once the signal is no longer needed, unless it
+   * has aborted.
+   */
   readonly release: () => void;
 }
 
@@ -63,17 +68,17 @@ export function joinSignals(
   ...signals: readonly (AbortSignal | undefined)[]
 ): JoinedSignal {
   const joined = new AbortController();
-  const releases = signals.map((signal) => {
-    if (signal === undefined) return noop;
-    const abort = () => joined.abort(signal.reason);
-    addOnAbort(signal, abort);
-    if (signal.aborted) abort();
-    return () => removeOnAbort(signal, abort);
-  });
-  return {
-    signal: joined.signal,
-    release: () => releases.forEach((release) => release()),
+  const sources = signals.filter((signal) => signal !== undefined);
+  const release = () =>
+    sources.forEach((source) => removeOnAbort(source, forward));
+  const abort = (reason?: unknown) => {
+    release();
+    joined.abort(reason);
   };
+  const forward = () => abort(sources.find(({ aborted }) => aborted)?.reason);
+  for (const source of sources) addOnAbort(source, forward);
+  if (sources.some(({ aborted }) => aborted)) forward();
+  return { signal: joined.signal, abort, release };
 }
 
 /** Settles like `work`, or rejects as soon as the signal is aborted. */

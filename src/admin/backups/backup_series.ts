@@ -292,12 +292,11 @@ function withTimeLimit(
   { clock, everyMs }: BackupSettings,
 ) {
   const limitMs = Math.max(everyMs, MIN_TIMEOUT_MS);
-  const late = new AbortController();
+  const { abort, release, signal } = joinSignals(stopped);
   const timer = clock.setTimer(
-    () => late.abort(new Error(`It took more than ${limitMs / 1_000} s`)),
+    () => abort(new Error(`It took more than ${limitMs / 1_000} s`)),
     limitMs,
   );
-  const { release, signal } = joinSignals(stopped, late.signal);
   return {
     signal,
     release() {

@@ -33,8 +33,7 @@ export async function whileLeading(
   work: LeaderWork,
   signal: AbortSignal | undefined,
 ): Promise<void> {
-  const failed = new AbortController();
-  const end = joinSignals(signal, failed.signal);
+  const end = joinSignals(signal);
   let errors: readonly unknown[] = [];
   let leadership: AbortController | undefined;
   let running = Promise.resolve();
@@ -57,7 +56,7 @@ export async function whileLeading(
         isRaftError(error, "groupMoving");
       if (isRefused && await group.isStopping()) return;
       errors = [error];
-      failed.abort();
+      end.abort();
     }
   }
 

@@ -46,7 +46,7 @@ export class LiveQueries {
   readonly #context: MemberContext;
   readonly #group: QueriedGroup;
   /** Each one aborts with the error that ends its reader. */
-  readonly #readers = new Set<AbortController>();
+  readonly #readers = new Set<Pick<AbortController, "abort">>();
   /** Starts runs that wait for a `MAX_RUNNING` slot. Callers take turns. */
   readonly #waiting = new Map<string | undefined, (() => void)[]>();
   #runningCount = 0;
@@ -88,8 +88,8 @@ export class LiveQueries {
     onStart?: (add: (at: number, call: NamedCall) => void) => void,
   ): AsyncGenerator<T, void, undefined> {
     const { clock } = this.#context;
-    const reader = new AbortController();
-    const { release, signal } = joinSignals(ended, reader.signal);
+    const reader = joinSignals(ended);
+    const { signal } = reader;
     const subscribers = new Map<number, Subscriber>();
     const due = new Map(calls);
     let resume = noop;
@@ -105,7 +105,6 @@ export class LiveQueries {
     addOnAbort(signal, () => {
       for (const subscriber of subscribers.values()) subscriber.unsubscribe?.();
       this.#readers.delete(reader);
-      release();
       resume();
     });
     this.#readers.add(reader);

@@ -206,9 +206,8 @@ class HeldLock {
   async #waitForToken({ id }: KeptLease): Promise<void> {
     const { signal } = this.#options;
     // `AbortSignal.timeout` would not keep the program running.
-    const renewal = new AbortController();
-    const timer = setTimeout(() => renewal.abort(), RENEW_MS);
-    const end = joinSignals(signal, renewal.signal);
+    const end = joinSignals(signal);
+    const timer = setTimeout(() => end.abort(), RENEW_MS);
     try {
       // Unrelated changes may wake us, and must not each trigger a renewal.
       while (!end.signal.aborted && this.#machine.tokenOf(id) === undefined) {
@@ -216,8 +215,7 @@ class HeldLock {
       }
     } finally {
       clearTimeout(timer);
-      renewal.abort();
-      end.release();
+      end.abort();
     }
   }
 

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { createParser } from "eventsource-parser";
+import { createParser, type EventSourceMessage } from "eventsource-parser";
 import { decodeResponse } from "../../codec/client_cbor.ts";
 import { fromOwnJson } from "../../codec/json.ts";
 import {
@@ -17,9 +17,9 @@ import type { Clock } from "../../util/clock.ts";
 import { LocalError } from "../../util/fetch_errors.ts";
 import { isObject } from "../../util/is_object.ts";
 import { proxyHint } from "../../util/proxy.ts";
+import { type LimitRead, readChunks } from "../../util/read_chunks.ts";
 import { isPlainObject } from "../../util/realm.ts";
 import { describeRedirect } from "../../util/redirects.ts";
-import { noop } from "../../util/tasks.ts";
 import { within } from "../../util/timers.ts";
 import type { Attempt, Failure, TrackConnection } from "./failover.ts";
 import {
@@ -205,14 +205,10 @@ export async function* readParts(
   { onHeartbeat, signal }: Attempt,
   count: number,
 ): AsyncIterable<ResponsePart> {
-  const events: string[] = [];
-  const parser = createParser({
-    onEvent: ({ data, event }) => event === undefined && events.push(data),
-  });
-  for await (const text of readText(response, signal)) {
+  for await (const events of readEvents(response, signal)) {
     onHeartbeat();
-    parser.feed(text);
-    for (const data of events.splice(0)) {
+    for (const { data, event } of events) {
+      if (event !== undefined) continue;
       const body = parseBody(data) as ResponsePart;
       const { positions } = body;
       const { results } = checkBody(body, positions?.length);
@@ -226,23 +222,23 @@ export async function* readParts(
   }
 }
 
-async function* readText(
+/** Yields the server-sent events that each chunk completes, which may be none. */
+export async function* readEvents(
   response: Response,
   signal: AbortSignal,
-): AsyncIterable<string> {
+  limit?: LimitRead,
+): AsyncIterable<readonly EventSourceMessage[]> {
+  const events: EventSourceMessage[] = [];
+  const parser = createParser({ onEvent: (event) => events.push(event) });
   // Some platforms have no streams.
-  const reader = response.body?.getReader?.();
-  if (reader === undefined) return yield await response.text();
+  if (!response.body?.getReader) {
+    parser.feed(await response.text());
+    return yield events;
+  }
   const decoder = new TextDecoder();
-  try {
-    // A custom `fetch` may ignore the signal.
-    while (!signal.aborted) {
-      const { done, value } = await reader.read();
-      if (done) return;
-      yield decoder.decode(value, { stream: true });
-    }
-  } finally {
-    reader.cancel().catch(noop);
+  for await (const chunk of readChunks(response.body, signal, limit)) {
+    parser.feed(decoder.decode(chunk, { stream: true }));
+    yield events.splice(0);
   }
 }
 
@@ -254,21 +250,16 @@ function checkBody(
   const { error, index = 0, results } = body;
   if (results === undefined) return error ? { error } : {};
   if (results.length !== count || !Number.isSafeInteger(index)) return {};
-  // JSON omits a value that is `undefined`.
-  const read = (result: Result | null) =>
-    readResult(
-      !isCbor && isPlainObject(result)
-        ? { value: undefined, ...result }
-        : result,
-    );
-  return { ...body, results: results.map(read) };
+  return { ...body, results: results.map((it) => readResult(it, isCbor)) };
 }
 
-function readResult(result: Result | null): Result | null {
+function readResult(result: Result | null, isCbor: boolean): Result | null {
   if (result === null) return null;
   const { cbor, error } = result;
+  // JSON omits a value that is `undefined`.
+  const hasValue = isCbor ? "value" in result : isPlainObject(result);
   const isValid = error === undefined
-    ? cbor !== undefined || "value" in result
+    ? cbor !== undefined || hasValue
     : typeof error.message === "string";
   if (!isValid) throw new TypeError("A result in the response is malformed");
   return cbor === undefined ? result : { value: decodeResponse(cbor) };
@@ -287,19 +278,14 @@ async function download(
   if (length <= SMALL_BYTES || !response.body?.getReader) {
     return new Uint8Array(await response.arrayBuffer());
   }
-  const reader = response.body.getReader();
   const chunks: Uint8Array[] = [];
   let received = 0;
-  while (!signal.aborted) {
-    const { done, value } = await reader.read();
-    if (done) return joinBytes(chunks);
-    received += value.length;
+  for await (const chunk of readChunks(response.body, signal)) {
+    received += chunk.length;
     onProgress(received / length || 0);
-    chunks.push(value);
+    chunks.push(chunk);
   }
-  // A custom `fetch` may ignore the signal.
-  await reader.cancel();
-  throw signal.reason;
+  return joinBytes(chunks);
 }
 
 /** A proxy or a middleware may respond with anything. */

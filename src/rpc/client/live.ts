@@ -238,11 +238,10 @@ class SharedStream {
     const { clock } = this.#http;
     const sent = this.#sent = [...this.#queries.keys()];
     const unanswered = new Set(sent);
-    const outdated = new AbortController();
-    const { release, signal } = joinSignals(slot.signal, outdated.signal);
+    const { abort: replace, release, signal } = joinSignals(slot.signal);
     // Replace the request only when all its queries have a result. Otherwise, a
     // series of new queries could starve the earlier ones.
-    this.#onChange = () => unanswered.size === 0 && outdated.abort();
+    this.#onChange = () => unanswered.size === 0 && replace();
     const calls = sent.map(({ call, digest }) => ({ ...call, seen: digest }));
     const messages = openStream(this.#http, this.#failover, {
       body: encodeRequest({ type: "live", calls }),
@@ -280,7 +279,7 @@ class SharedStream {
     // Reuse the headers only if a new query has joined, because that query has
     // just read the same headers. Otherwise, the queries must read theirs
     // again.
-    return outdated.signal.aborted && !slot.signal.aborted &&
+    return signal.aborted && !slot.signal.aborted &&
       [...this.#queries.keys()].some((query) => !sent.includes(query));
   }
 

@@ -3,10 +3,9 @@
  *
  * @module
  */
-import { createParser, type EventSourceMessage } from "eventsource-parser";
+import type { EventSourceMessage } from "eventsource-parser";
 import { joinSignals } from "../../util/aborts.ts";
 import { isLocalError, LocalError } from "../../util/fetch_errors.ts";
-import { noop } from "../../util/tasks.ts";
 import { within } from "../../util/timers.ts";
 import {
   type Attempt,
@@ -18,6 +17,7 @@ import {
   type HeaderRecord,
   type HttpContext,
   parseBody,
+  readEvents,
   request,
   toFailure,
 } from "./http.ts";
@@ -91,22 +91,15 @@ async function* listen(
   { address, signal: superseded }: Attempt,
   { body, headers, search = "", signal: ended, slot }: StreamRequest,
 ): StreamConnection {
-  const closing = new AbortController();
-  const { release, signal } = joinSignals(closing.signal, superseded, ended);
+  // The generator of an attempt that has lost the race is never resumed, so the
+  // signal must end its request.
+  const { abort, signal } = joinSignals(superseded, ended);
   const onSilence = context.trackConnection?.(address);
   const withTimeout = <T>(work: Promise<T>) =>
     within(work, SILENCE_MS, { clock: context.clock, signal }, () => {
       onSilence?.();
       return new Error(`No response for ${SILENCE_MS / 1000} s`);
     });
-  let reader: ReadableStreamDefaultReader<Uint8Array> | undefined;
-  const cancel = () => reader?.cancel().catch(noop);
-  // Clean up on abort: the generator of an attempt that has lost the race is
-  // never resumed, so its `finally` does not run.
-  signal.addEventListener("abort", () => {
-    cancel();
-    release();
-  });
   try {
     const given = await headers();
     if (slot.admit) await slot.admit(signal);
@@ -124,21 +117,14 @@ async function* listen(
       return fail(await withTimeout(response.text()));
     }
     // Some polyfills of `fetch` have no `body`, or one that is no web stream.
-    reader = response.body?.getReader?.();
-    if (reader === undefined) {
+    if (!response.body?.getReader) {
       throw new LocalError(
         "Cannot open a stream: `fetch` cannot stream a body",
       );
     }
-    const messages: EventSourceMessage[] = [];
-    const parser = createParser({ onEvent: (event) => messages.push(event) });
-    const decoder = new TextDecoder();
-    for (;;) {
-      const { done, value } = await withTimeout(reader.read());
-      if (done) return;
-      parser.feed(decoder.decode(value, { stream: true }));
+    for await (const messages of readEvents(response, signal, withTimeout)) {
       slot.isBusy = messages.length === 0;
-      for (const message of messages.splice(0)) {
+      for (const message of messages) {
         if (message.event === "failure") return fail(message.data);
         yield message;
       }
@@ -146,7 +132,6 @@ async function* listen(
   } catch (cause) {
     return { error: isLocalError(cause) ? cause : unreachable(address, cause) };
   } finally {
-    cancel();
-    closing.abort();
+    abort();
   }
 }

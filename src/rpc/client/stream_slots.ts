@@ -107,8 +107,7 @@ async function holdPools(
   const [first] = pools;
   if (first === undefined) return;
   const { client, remedy, size } = first.options;
-  const unneeded = new AbortController();
-  const { signal } = joinSignals(slot.signal, unneeded.signal);
+  const { abort: leavePools, signal } = joinSignals(slot.signal);
   const hold = async (held: AbortSignal) => {
     for (const pool of pools) await pool.hold(held);
   };
@@ -120,7 +119,7 @@ async function holdPools(
   slot.fetch = (url, given) =>
     Promise.resolve(fetch(url, { ...given, ...client?.select(url) })).then(
       (response) => {
-        if (response.ok && !first.isUsedBy(response)) unneeded.abort();
+        if (response.ok && !first.isUsedBy(response)) leavePools();
         return response;
       },
     );
@@ -133,10 +132,8 @@ async function holdPools(
     const mustBorrow = own.isFull && !signal.aborted;
     const inherited = own.hold(attempt);
     if (!mustBorrow) return Promise.resolve();
-    const returned = new AbortController();
-    inherited.then(() => returned.abort());
-    const borrowed = hold(joinSignals(returned.signal, attempt).signal);
-    return Promise.race([inherited, borrowed]);
+    const loan = joinSignals(attempt);
+    return Promise.race([inherited.then(loan.abort), hold(loan.signal)]);
   };
   endWhenDue(http, slot, signal, () => pools.some((pool) => pool.hasWaiters));
 }
@@ -161,14 +158,9 @@ function endWhenDue(
 
 /** Starts a slot that also ends when the page is hidden or shown. */
 function startSlot(ended: AbortSignal): StreamSlot {
-  const ending = new AbortController();
-  const end = () => ending.abort();
-  const { release, signal } = joinSignals(ending.signal, ended);
-  page.document?.addEventListener("visibilitychange", end);
-  untilAborted(signal).then(() => {
-    page.document?.removeEventListener("visibilitychange", end);
-    release();
-  });
+  const { abort, signal } = joinSignals(ended);
+  const end = () => abort();
+  page.document?.addEventListener("visibilitychange", end, { signal });
   return { signal, isBusy: true, end };
 }
 
@@ -178,13 +170,12 @@ function startSlot(ended: AbortSignal): StreamSlot {
  */
 async function holdLock(name: string, held: AbortSignal) {
   const { locks } = page.navigator;
-  const granted = new AbortController();
-  const { signal } = joinSignals(granted.signal, held);
+  const { abort: withdrawOthers, signal } = joinSignals(held);
   await new Promise<void>((resolve, reject) => {
     for (let at = 0; at < MAX_STREAMS; at++) {
       locks.request(name + at, { signal }, () => {
         if (signal.aborted) return;
-        granted.abort();
+        withdrawOthers();
         resolve();
         return untilAborted(held);
       }).catch(reject);

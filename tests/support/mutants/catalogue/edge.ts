@@ -134,8 +134,8 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "streams over HTTP/1.1 count against the limit of HTTP/2",
     tests: ["tests/integration/rpc/many_streams_test.ts"],
     patches: [{
-      find: `unneeded.abort();`,
-      replace: `void unneeded;`,
+      find: `leavePools();`,
+      replace: `void leavePools;`,
     }],
   },
   {
