@@ -1,5 +1,9 @@
 /** Tests HTTPS requests to servers with a private CA. */
 import { assert, assertEquals, assertRejects } from "@std/assert";
+import { once } from "node:events";
+import type { ServerResponse } from "node:http";
+import { createServer } from "node:https";
+import type { AddressInfo } from "node:net";
 import { after, before, describe, it, mock } from "node:test";
 import { fetchWithCa } from "../../../src/http/fetch_with_ca.ts";
 import {
@@ -35,6 +39,21 @@ async function answer(request: Request): Promise<Response> {
       cancel,
     }),
   );
+}
+
+/** Unlike the admin server, this one lets a test break a response. */
+async function withRawServer(
+  respond: (response: ServerResponse) => void,
+  use: (url: string) => Promise<void>,
+): Promise<void> {
+  const server = createServer(HOSTS.host, (_, response) => respond(response));
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  try {
+    await use(`https://127.0.0.1:${(server.address() as AddressInfo).port}`);
+  } finally {
+    server.close();
+    server.closeAllConnections();
+  }
 }
 
 describe("fetchWithCa()", () => {
@@ -146,6 +165,26 @@ describe("fetchWithCa()", () => {
         );
       },
     ));
+
+  it("fails a body whose connection closes early", async () => {
+    for (const headers of [{}, { "content-length": "100" }]) {
+      let close = () => {};
+      await withRawServer((response) => {
+        response.writeHead(200, headers).write("part");
+        close = () => response.socket?.end();
+      }, async (url) => {
+        const response = await fetchWithCa(url, { ca });
+        close();
+        await assertRejects(() => response.text());
+      });
+    }
+  });
+
+  it("returns a response without a body", () =>
+    withRawServer((response) => response.writeHead(204).end(), async (url) => {
+      const response = await fetchWithCa(url, { ca });
+      assertEquals([response.status, await response.text()], [204, ""]);
+    }));
 
   it("ends the response when its reader cancels it", async () => {
     const response = await fetchWithCa(`${url}/endless`, { ca });

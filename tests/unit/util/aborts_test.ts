@@ -1,4 +1,5 @@
 import { assertEquals } from "@std/assert";
+import { getEventListeners } from "node:events";
 import { describe, it } from "node:test";
 import { joinSignals } from "../../../src/util/aborts.ts";
 
@@ -18,5 +19,16 @@ describe("joinSignals()", () => {
       "late",
       false,
     ]);
+  });
+
+  it("stops listening once it has aborted, whatever the cause", () => {
+    for (const isDirect of [true, false]) {
+      const [first, lasting] = [new AbortController(), new AbortController()];
+      const joined = joinSignals(first.signal, lasting.signal);
+      (isDirect ? joined : first).abort("why");
+      assertEquals(joined.signal.reason, "why");
+      assertEquals(first.signal.aborted, !isDirect);
+      assertEquals(getEventListeners(lasting.signal, "abort"), []);
+    }
   });
 });
