@@ -134,7 +134,7 @@ class DurableCalls {
 
   constructor(context: DurableContext) {
     this.#context = context;
-    this.#failover = new Failover(context.addresses, context.clock);
+    this.#failover = new Failover(context);
     this.#sessions = new SessionSource(context.clock);
   }
 

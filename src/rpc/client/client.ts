@@ -80,11 +80,7 @@ const { forward: _, minIndex: __, ...QUERY_OPTIONS } = READ_OPTIONS;
 const WATCH_OPTIONS = { after: z.string(), signal: abortSignal() };
 
 export function createHttpClient<C, Q, E>(http: HttpContext): Client<C, Q, E> {
-  const failover = new Failover(
-    http.addresses,
-    http.clock,
-    http.trackConnection,
-  );
+  const failover = new Failover(http);
   const sessions = new SessionSource(http.clock);
   const createCaller = (type: Caller["type"]) => {
     const queue = new CallQueue(type, { http, failover, sessions });

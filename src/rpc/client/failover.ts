@@ -52,8 +52,12 @@ export type Answer<T> = Failure | {
   readonly leader?: string | undefined;
 };
 
-/** Returns a function that reports the current connection to an address as silent. */
-export type TrackConnection = (address: string) => () => void;
+export interface FailoverContext {
+  readonly addresses: readonly string[];
+  readonly clock: Clock;
+  /** Returns a function that reports the current connection to an address as silent. */
+  readonly trackConnection?: ((address: string) => () => void) | undefined;
+}
 
 type CallScope = (() => string) | undefined;
 
@@ -117,7 +121,7 @@ export class Failover {
   readonly clock: Clock;
   /** A single address is repeated, since it may be a load balancer. */
   readonly addresses: readonly string[];
-  readonly trackConnection: TrackConnection | undefined;
+  readonly trackConnection: FailoverContext["trackConnection"];
   /** The size of all unfinished calls, whose uploads share the link. */
   openBytes = 0;
   /**
@@ -128,13 +132,9 @@ export class Failover {
   /** The end of each `retryAfterMs`, by address and scope. */
   readonly #holds = new Map<string, number>();
 
-  constructor(
-    addresses: readonly string[],
-    clock: Clock,
-    track?: TrackConnection,
-  ) {
+  constructor({ addresses, clock, trackConnection }: FailoverContext) {
     this.clock = clock;
-    this.trackConnection = track;
+    this.trackConnection = trackConnection;
     this.addresses = addresses.length === 1
       ? Array(BALANCED_MEMBERS).fill(addresses[0])
       : addresses;

@@ -21,7 +21,7 @@ import { type LimitRead, readChunks } from "../../util/read_chunks.ts";
 import { isPlainObject } from "../../util/realm.ts";
 import { describeRedirect } from "../../util/redirects.ts";
 import { within } from "../../util/timers.ts";
-import type { Attempt, Failure, TrackConnection } from "./failover.ts";
+import type { Attempt, FailoverContext, Failure } from "./failover.ts";
 import {
   CBOR_TYPE,
   LENGTH_HEADER,
@@ -60,9 +60,7 @@ export interface ConnectOptions {
 /** `fetch` copies a plain object faster than `Headers`. */
 export type HeaderRecord = Readonly<Record<string, string>>;
 
-export interface HttpContext {
-  readonly addresses: readonly string[];
-  readonly clock: Clock;
+export interface HttpContext extends FailoverContext {
   readonly fetch: NonNullable<ConnectOptions["fetch"]>;
   /** Returns the pools in which a new stream needs a slot. */
   readonly findPools?: () => readonly StreamPool[];
@@ -74,7 +72,6 @@ export interface HttpContext {
    * queue, or `none` if equal headers do not imply the same caller.
    */
   readonly sharing: "task" | "microtask" | "none";
-  readonly trackConnection?: TrackConnection | undefined;
 }
 
 /**

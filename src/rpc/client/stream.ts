@@ -43,12 +43,11 @@ export interface StreamRequest {
 const SILENCE_MS = 2.5 * PING_MS;
 
 /** Any member can serve a stream, so clients begin with a random one. */
-export function createStreamFailover(
-  { addresses, clock, trackConnection }: HttpContext,
-): Failover {
+export function createStreamFailover(context: HttpContext): Failover {
+  const { addresses, clock } = context;
   const first = Math.floor(clock.random() * addresses.length);
   const rotated = [...addresses.slice(first), ...addresses.slice(0, first)];
-  return new Failover(rotated, clock, trackConnection);
+  return new Failover({ ...context, addresses: rotated });
 }
 
 /**

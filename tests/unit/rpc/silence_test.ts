@@ -17,10 +17,11 @@ async function report(delays: number[], timeoutMs: number, abortMs?: number) {
   await withVirtualTime(async () => {
     const clock = systemClock();
     let count = 0;
-    const failover = new Failover(["a"], clock, () => {
+    const trackConnection = () => {
       const at = count++;
       return () => reported.add(at);
-    });
+    };
+    const failover = new Failover({ addresses: ["a"], clock, trackConnection });
     const caller = new AbortController();
     if (abortMs !== undefined) sleep(abortMs).then(() => caller.abort());
     await failover.run({
