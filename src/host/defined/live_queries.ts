@@ -9,6 +9,7 @@
  */
 import { isRaftError, type RaftError } from "../../contracts/errors.ts";
 import type {
+  AddQuery,
   NamedCall,
   Reply,
   Subscriber,
@@ -76,24 +77,22 @@ export class LiveQueries {
    * queries run one at a time and only on demand, so a slow consumer holds one
    * result and causes no work. A query ends with its first error.
    *
-   * @param onStart Receives a function that adds a query later. The initial
-   * read barrier covers such a query only if the client requested it before
-   * `follow` was called.
+   * @param start Adds the queries, at once or later. The initial read barrier
+   * covers a query only if the client requested it before `follow` was called.
    * @throws {RaftError} If the member stops, or cannot reach a quorum in time.
    */
   async *follow<T>(
-    calls: ReadonlyMap<number, NamedCall>,
+    start: (add: AddQuery) => void,
     ended: AbortSignal,
     format: FormatOutcome<T>,
-    onStart?: (add: (at: number, call: NamedCall) => void) => void,
   ): AsyncGenerator<T, void, undefined> {
     const { clock } = this.#context;
     const reader = joinSignals(ended);
     const { signal } = reader;
     const subscribers = new Map<number, Subscriber>();
-    const due = new Map(calls);
+    const due = new Map<number, NamedCall>();
     let resume = noop;
-    const add = (at: number, call: NamedCall) => (due.set(at, call), resume());
+    const add: AddQuery = (at, call) => (due.set(at, call), resume());
     const subscribe = (at: number, call: NamedCall) => {
       const subscriber = { wake: () => add(at, call) };
       subscribers.get(at)?.unsubscribe?.();
@@ -110,7 +109,7 @@ export class LiveQueries {
     this.#readers.add(reader);
     void this.#context.idleLinks.keepOpenDuring(() => untilAborted(signal));
     try {
-      onStart?.(add);
+      start(add);
       await this.#group.barrier({ signal });
       for (;;) {
         const nextAt = clock.now() + RERUN_MS;

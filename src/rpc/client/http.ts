@@ -247,7 +247,8 @@ function checkBody(
   const { error, index = 0, results } = body;
   if (results === undefined) return error ? { error } : {};
   if (results.length !== count || !Number.isSafeInteger(index)) return {};
-  return { ...body, results: results.map((it) => readResult(it, isCbor)) };
+  const read = results.map((result) => readResult(result, isCbor));
+  return { ...body, results: read };
 }
 
 function readResult(result: Result | null, isCbor: boolean): Result | null {

@@ -47,8 +47,6 @@ export interface StreamContent {
    * True if the member is known to be current, so a ping needs no read barrier.
    */
   isCurrent(): boolean;
-  /** Returns the `event` and `id` lines of an event that opens the stream. */
-  start?(): string;
   /** Runs until the signal aborts. A `RaftError` is passed on to the reader. */
   send(write: WriteEvents, signal: AbortSignal): Promise<void>;
 }
@@ -66,7 +64,6 @@ const WRITE_MS = 0.1;
 const MIN_PAUSE_MS = 5;
 
 const utf8 = new TextEncoder();
-const feedsByHost = new WeakMap<HostAccess, RemoteFeeds>();
 
 /**
  * The streams of all apps and groups of a host. Their memory is the shared cache,
@@ -80,11 +77,7 @@ export class RemoteFeeds {
   /** When the last paused reader continues. */
   #pauseEndsAt = -Infinity;
 
-  static of(host: HostAccess): RemoteFeeds {
-    return feedsByHost.getOrInsertComputed(host, () => new RemoteFeeds(host));
-  }
-
-  private constructor(host: HostAccess) {
+  constructor(host: HostAccess) {
     this.#host = host;
   }
 
@@ -97,20 +90,29 @@ export class RemoteFeeds {
   ): Response {
     const query = readQuery(request, ["after", "exact"]);
     const isTyped = query.has("exact");
-    let after = request.headers.get("last-event-id") ?? query.get("after");
+    const after = request.headers.get("last-event-id") ?? query.get("after");
     if (after !== null && parseCursor(after) === undefined) {
       throw invalid("`after` is not the cursor of an event or a query");
     }
     return this.open(member, request, caller, {
       weight: 1,
       isCurrent: () => false,
-      start() {
-        const { historyId, stateIndex } = member.runner;
-        after ??= formatCursor(historyId, stateIndex);
-        return `event: start\nid: ${after}`;
+      send: async (write, signal) => {
+        const { feed, runner } = member;
+        const cache = this.#cache;
+        const id = after ?? formatCursor(runner.historyId, runner.stateIndex);
+        await write([
+          utf8.encode(formatEvent(`event: start\nid: ${id}`, null)),
+        ]);
+        const from = { ...parseCursor(id) as Cursor, skipsReplay: false };
+        const read = (entry: FeedEntry) => [cache.read(feed, entry, isTyped)];
+        const pause = () => this.#pause(signal);
+        for await (const page of feed.read(from, signal, { read, pause })) {
+          const chunks = coalesce(page);
+          const next = () => feed.budget.resume(() => chunks.next());
+          await write({ [Symbol.asyncIterator]: () => ({ next }) });
+        }
       },
-      send: (write, signal) =>
-        this.#sendEvents(member, { after, isTyped }, write, signal),
     }, pipe);
   }
 
@@ -197,8 +199,6 @@ export class RemoteFeeds {
     writer.closed.catch(() => budget.resume(end));
     try {
       await confirm();
-      const head = content.start?.();
-      if (head !== undefined) await unlessAborted(notify(head, null), signal);
       await Promise.race([content.send(write, signal), ping()]);
     } catch (thrown) {
       const error = toRemoteError(group, thrown);
@@ -208,22 +208,6 @@ export class RemoteFeeds {
     } finally {
       clock.clearTimer(timer);
       await budget.resume(end);
-    }
-  }
-
-  async #sendEvents(
-    { feed }: FeedMember,
-    { after, isTyped }: { after: string | null; isTyped: boolean },
-    write: WriteEvents,
-    signal: AbortSignal,
-  ): Promise<void> {
-    const from = { ...parseCursor(after) as Cursor, skipsReplay: false };
-    const read = (entry: FeedEntry) => [this.#cache.read(feed, entry, isTyped)];
-    const pause = () => this.#pause(signal);
-    for await (const page of feed.read(from, signal, { read, pause })) {
-      const chunks = coalesce(page);
-      const next = () => feed.budget.resume(() => chunks.next());
-      await write({ [Symbol.asyncIterator]: () => ({ next }) });
     }
   }
 

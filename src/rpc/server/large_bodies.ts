@@ -53,7 +53,6 @@ export class LargeBodies {
   readonly #host: HostAccess;
   readonly #downloads = new Set<Download>();
   #requestBytes = 0;
-  #responseBytes = 0;
 
   constructor(host: HostAccess) {
     this.#host = host;
@@ -145,27 +144,27 @@ export class LargeBodies {
    */
   #hasRoom(caller: string): boolean {
     let heldBytes = 0;
+    let freeBytes = MAX_HELD_BYTES;
     for (const download of this.#downloads) {
+      freeBytes -= download.bytes;
       if (download.caller === caller) heldBytes += download.bytes;
     }
-    return heldBytes < MAX_HELD_BYTES - this.#responseBytes;
+    return heldBytes < freeBytes;
   }
 
   /** Only a stream reveals how much of a response the HTTP server still holds. */
   #stream(rest: Uint8Array, caller: string): ReadableStream<Uint8Array> {
-    const bytes = rest.length;
     const download = {
       caller,
-      bytes,
+      bytes: rest.length,
       readAt: this.#host.clock.now(),
       abort: noop,
     };
     const release = () => {
-      if (this.#downloads.delete(download)) this.#responseBytes -= bytes;
+      this.#downloads.delete(download);
       rest = new Uint8Array();
     };
     this.#downloads.add(download);
-    this.#responseBytes += bytes;
     return new ReadableStream({
       start(stream) {
         download.abort = () => {

@@ -4,7 +4,7 @@
  * @module
  */
 import { isRaftError, type RaftError } from "../../contracts/errors.ts";
-import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
+import type { AddQuery, Reply } from "../../contracts/named_calls.ts";
 import { joinBytes } from "../../util/bytes.ts";
 import { noop } from "../../util/tasks.ts";
 import type { RpcGroup } from "../../host/access.ts";
@@ -39,8 +39,6 @@ interface LiveRequest extends Fields {
   /** The length of the request body, in characters or bytes. */
   readonly length: number;
 }
-
-type AddQuery = (at: number, call: NamedCall) => void;
 
 const utf8 = new TextEncoder();
 
@@ -99,37 +97,26 @@ export function streamResults(
       let written = Promise.resolve();
       const writeInTurn: WriteEvents = (chunks) =>
         written = written.then(() => write(chunks));
-      const admitted = new Map<number, NamedCall>();
-      await admit(first, (at, call) => admitted.set(at, call), writeInTurn);
-      const onStart = (add: AddQuery) => {
-        // A write fails only when the stream has ended.
-        if (!first.isLast) admitRest(pending, add, writeInTurn).catch(noop);
-      };
-      for await (const body of live.follow(admitted, signal, format, onStart)) {
+      // A write fails only when the stream has ended.
+      const start = (add: AddQuery) =>
+        admitAll({ first, pending }, add, writeInTurn).catch(noop);
+      for await (const body of live.follow(start, signal, format)) {
         await writeInTurn(body);
       }
     },
   };
 }
 
-async function admit(
-  { admissions }: DecidedCalls,
+/** Adds or refuses each query as soon as `authorize` has decided on it. */
+async function admitAll(
+  { first, pending }: Pick<LiveRequest, "first" | "pending">,
   add: AddQuery,
   write: WriteEvents,
 ): Promise<void> {
-  admissions.forEach((call, at) => isAdmitted(call) && add(at, call));
-  const refusals = formatRefusals(admissions);
-  if (refusals !== "") await write([utf8.encode(refusals)]);
-}
-
-async function admitRest(
-  pending: PendingDecisions,
-  add: AddQuery,
-  write: WriteEvents,
-): Promise<void> {
-  for (;;) {
-    const batch = await pending.take();
-    await admit(batch, add, write);
+  for (let batch = first;; batch = await pending.take()) {
+    batch.admissions.forEach((call, at) => isAdmitted(call) && add(at, call));
+    const refusals = formatRefusals(batch.admissions);
+    if (refusals !== "") await write([utf8.encode(refusals)]);
     if (batch.isLast) return;
   }
 }

@@ -77,15 +77,16 @@ interface ParsedRequest {
 
 const utf8 = new TextEncoder();
 
-const bodiesByHost = new WeakMap<HostAccess, HostBodies>();
+const limitsByHost = new WeakMap<HostAccess, RpcLimits>();
 
 /**
- * The limits on bodies. They apply per host, because each group may have an
- * app.
+ * The limits on bodies and streams. They apply per host, because each group may
+ * have an app.
  */
-class HostBodies {
+class RpcLimits {
   readonly reader: BodyReader;
   readonly large: LargeBodies;
+  readonly feeds: RemoteFeeds;
 
   constructor(host: HostAccess) {
     // Unauthenticated callers can cause this work, so it has its own queue in
@@ -96,6 +97,7 @@ class HostBodies {
       MAX_UPLOAD_BYTES,
     );
     this.large = new LargeBodies(host);
+    this.feeds = new RemoteFeeds(host);
   }
 }
 
@@ -109,6 +111,7 @@ export class RpcServer {
   readonly #bodies: BodyReader;
   readonly #read: RequestReader;
   readonly #large: LargeBodies;
+  readonly #feeds: RemoteFeeds;
   readonly #gate: OrderGate;
 
   /** @param source A member, or a host with a catalog. */
@@ -120,9 +123,9 @@ export class RpcServer {
     this.isNamed = isNamed;
     this.#host = host;
     this.#select = select;
-    const { large, reader } = bodiesByHost.getOrInsertComputed(
+    const { feeds, large, reader } = limitsByHost.getOrInsertComputed(
       host,
-      () => new HostBodies(host),
+      () => new RpcLimits(host),
     );
     this.#bodies = reader;
     this.#read = createRequestReader(reader, {
@@ -131,6 +134,7 @@ export class RpcServer {
       hasQueries: [...exposed.values()].some(({ type }) => type === "query"),
     });
     this.#large = large;
+    this.#feeds = feeds;
     this.#gate = new OrderGate(host.clock);
     this.#authorizer = new CallAuthorizer(host, reader, exposed, authorize);
   }
@@ -180,8 +184,7 @@ export class RpcServer {
           const member = await target.open();
           const live = { ...fields, first, pending, caller, length };
           const content = streamResults(member.group, this.#large, live);
-          return RemoteFeeds.of(this.#host)
-            .open(member, request, caller, content, pipe);
+          return this.#feeds.open(member, request, caller, content, pipe);
         };
         return caller === undefined
           ? respondWithEvents(streamOnceAdmitted(first, pending, open))
@@ -223,8 +226,7 @@ export class RpcServer {
       const caller = await this.#authorizer.admitWatch({ request, target });
       const member = await target.open();
       checkStarted(member);
-      return RemoteFeeds.of(this.#host)
-        .watch(member, request, caller, pipe);
+      return this.#feeds.watch(member, request, caller, pipe);
     } catch (error) {
       if (!isRaftError(error)) throw error;
       return respondToError(error);

@@ -85,18 +85,16 @@ export class NamedTargets {
   }
 
   #serve(member: AnyGroup): ServedMember {
-    let served = this.#served.get(member);
-    if (served !== undefined) return served;
-    const access = accessOf(member);
-    if (access === undefined || !this.#canServe(access)) {
+    return this.#served.getOrInsertComputed(member, () => {
+      const access = accessOf(member);
+      if (access !== undefined && this.#canServe(access)) {
+        return toServed(member, access, { isReplaceable: true });
+      }
       throw new RaftError(
         "unknownCommand",
         "Cannot call the group: its machine differs from the one that rpcApp serves",
       );
-    }
-    served = toServed(member, access, { isReplaceable: true });
-    this.#served.set(member, served);
-    return served;
+    });
   }
 }
 

@@ -36,6 +36,7 @@ export const FRAGMENTATION_BUGS: readonly Mutant[] = [
     what: "a character that spans two chunks of the feed is replaced",
     tests: ["tests/integration/rpc/http/fragmentation_test.ts"],
     patches: [{
+      file: "src/rpc/client/http.ts",
       find: `decoder.decode(chunk, { stream: true })`,
       replace: `decoder.decode(chunk)`,
     }],

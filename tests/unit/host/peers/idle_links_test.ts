@@ -170,7 +170,7 @@ describe("A group whose transport has `idleMs` (H107)", () => {
       assert(follower instanceof LocalGroup);
       const ending = new AbortController();
       const reading = watch(
-        follower.liveQueries.follow(new Map(), ending.signal, () => {}).next(),
+        follower.liveQueries.follow(() => {}, ending.signal, () => {}).next(),
       );
       await world.advance(10_000);
       world.network.sent.length = 0;
