@@ -399,8 +399,6 @@ export const REMOTE_MARKS = [
   "remoteResentWithoutPredecessor",
   "remoteOvertaken",
   "remoteLateCopyOvertaken",
-  "remoteCutOnLeader",
-  "remoteCutOnFollower",
   "remoteAnsweredFromTable",
   // Keys.
   "remoteKeyResent",
@@ -477,6 +475,8 @@ export const DISCOVERY_MARKS = [
 
 /** Marks of the scenario `remote`. */
 export const REMOTE_SCENARIO_MARKS = [
+  "remoteCutOnLeader",
+  "remoteCutOnFollower",
   "remoteLogReplaced",
   "remoteLateCopyMetNewLog",
   "remoteRanAgainAfterRestore",

@@ -88,9 +88,8 @@ export class RemoteChecks {
     const calls = request.batch?.calls ?? [request.request];
     for (const [at, tag] of request.tags.entries()) {
       const [command, outcome] = [this.#byTag.get(tag), outcomes[at]];
-      if (command === undefined) continue;
-      if (outcome === undefined) command.wasCut = true;
-      else command.decided({ index, outcome }, Object(calls[at]).caller);
+      if (command === undefined || outcome === undefined) continue;
+      command.decided({ index, outcome }, Object(calls[at]).caller);
     }
   }
 }
@@ -99,8 +98,6 @@ export class RemoteChecks {
 export class RemoteCommand {
   /** Its `caller` is the expected identity, or `undefined` if it is denied. */
   readonly tagged: NamedCall;
-  /** True if the leader has cut it from a batch. */
-  wasCut = false;
   readonly #tracked: TrackedCommand;
   readonly #earlier: RemoteCommand | undefined;
   #decision: Decision | undefined;

@@ -41,7 +41,7 @@ import {
 import { RemoteTraffic } from "./remote_traffic.ts";
 
 const MAX_THINK_MS = 2_000;
-const BURST_SIZES = [1, 1, 2, 4, 8, 12, 12];
+const BURST_SIZES = [1, 1, 2, 4, 8, 12];
 /** Limits the time between two calls of a burst. Most calls share a turn. */
 const MAX_GAPS_MS = [0, 0, 4, 20];
 /** Limits the time of asynchronous `headers`. Later commands wait for the slowest. */

@@ -144,7 +144,7 @@ export class RemoteTraffic {
   #countResponse(
     write: Write,
     earlier: readonly Write[],
-    { isLeader, results = [] }: ResponseBody,
+    { results = [] }: ResponseBody,
   ): void {
     const { commands, isEarly, isRepeated, order } = write;
     const marks = this.#marks;
@@ -165,9 +165,6 @@ export class RemoteTraffic {
     if (servedCount === 0) return;
     if (isRepeated) return marks.hit("remoteAnsweredFromTable");
     if (order.after > 0) marks.hit(isEarly ? "remoteHeld" : "remotePipelined");
-    if (commands.some((it) => it.wasCut && it.isDecided)) {
-      marks.hit(isLeader ? "remoteCutOnLeader" : "remoteCutOnFollower");
-    }
   }
 }
 

@@ -25,7 +25,7 @@ import type { Deployment, Server } from "../deployment.ts";
 import type { Cluster } from "../moves/cluster.ts";
 import { GROUP_NAME, newJournal } from "./journal.ts";
 import type { Command, Ledger } from "./ledger.ts";
-import { isImpatient } from "./plans.ts";
+import { isImpatient, SLOW_HANDLER_MS } from "./plans.ts";
 
 /** Long enough for a copy to arrive after a restore or a move. */
 export const MAX_LATE_MS = 6_000;
@@ -83,7 +83,7 @@ export class Gateway {
       const respond = (response: Response | undefined) =>
         this.#transmit(reset, () => {
           if (response === undefined) reset();
-          else void this.#receive(response, init).then(resolve);
+          else void this.#receive(response, init, commands).then(resolve);
         });
       const send = () =>
         this.#transmit(reset, () => this.#serve(url, init, respond));
@@ -152,6 +152,7 @@ export class Gateway {
   async #receive(
     response: Response,
     { signal }: RequestInit,
+    [first, second]: readonly Command[],
   ): Promise<Response> {
     if (hasParts(response)) return response;
     const { headers, status } = response;
@@ -162,6 +163,14 @@ export class Gateway {
     if (body.restoredThrough !== undefined) {
       this.#deployment.marks.hit(
         signal?.aborted ? "remoteLateCopyMetNewLog" : "remoteLogReplaced",
+      );
+    }
+    const isContinued = first?.costMs === SLOW_HANDLER_MS &&
+      first.caller === second?.caller && second.authorizeCount === 1 &&
+      body.results?.every((result) => result && !result.error);
+    if (isContinued) {
+      this.#deployment.marks.hit(
+        body.isLeader ? "remoteCutOnLeader" : "remoteCutOnFollower",
       );
     }
     return new Response(bytes, { status, headers: sized(headers, bytes) });

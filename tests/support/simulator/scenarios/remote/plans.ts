@@ -34,7 +34,7 @@ export interface TraitRates {
 /** Below the time after which a client also asks another member. */
 export const MAX_AUTHORIZE_MS = 2_500;
 /** The leader cuts a batch after a handler that takes this long. */
-const SLOW_HANDLER_MS = 11;
+export const SLOW_HANDLER_MS = 11;
 /** The leader cuts a batch after two of these. */
 const LARGE_BYTES = 70_000;
 
