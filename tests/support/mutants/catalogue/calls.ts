@@ -288,6 +288,7 @@ const SESSION_MUTANTS: readonly Mutant[] = [
     what: "two sessions with one name take each other's commands for retries",
     tests: ["tests/unit/host/writes/sessions_test.ts"],
     patches: [{
+      file: "src/host/writes/session.ts",
       find: `nonce: this.#nonce,`,
       replace: `nonce: 1,`,
     }],
@@ -504,8 +505,8 @@ const COMMAND_MUTANTS: readonly Mutant[] = [
     what: "member.commands proposes without a session, so a retry runs again",
     tests: BANK_TESTS,
     patches: [{
-      find: `[...sessionToTuple(session), encodeBatch(batch)]`,
-      replace: `[encodeBatch(batch)]`,
+      find: `[...sessionToTuple(session), batch]`,
+      replace: `[batch]`,
     }],
   },
   {

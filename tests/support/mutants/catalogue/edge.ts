@@ -60,11 +60,11 @@ export const EDGE_BUGS: readonly Mutant[] = [
   {
     id: "rpc-shares-nonces",
     hazard: "§6.3",
-    what: "two callers with the same nonce share a session",
+    what: "a caller with another one's nonce reads that one's results",
     tests: ["tests/integration/rpc/rpc_test.ts"],
     patches: [{
-      find: `[caller, once.nonce]`,
-      replace: `[once.nonce]`,
+      find: `batch.digest === this.calls[at]?.owner`,
+      replace: `true`,
     }],
   },
   {
@@ -73,9 +73,8 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "one copy of a repeated request vouches for all",
     tests: ["tests/integration/rpc/rpc_test.ts"],
     patches: [{
-      find:
-        `(code === "forbidden" || code === "invalidCommand" || isOversized)`,
-      replace: `error.outcome === "notAppended"`,
+      find: `this.#sentCount === 1 && isUnacceptable`,
+      replace: `this.#sentCount === 1 && error.outcome === "notAppended"`,
     }],
   },
   {
@@ -144,8 +143,8 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a remote query is not linearizable by default",
     tests: SIMULATED,
     patches: [{
-      find: `{ consistency, once, `,
-      replace: `{ consistency = "stale", once, `,
+      find: `const options = { consistency };`,
+      replace: `const options = { consistency: consistency ?? "stale" };`,
     }],
   },
   {
@@ -154,14 +153,11 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a late copy of a forgotten call runs again",
     tests: SIMULATED,
     patches: [{
-      find: `{ once, order: hints?.order }`,
-      replace: `{
-        once: typeof once !== "object" ? once : {
-          nonce: once.nonce,
-          afterIndex: Math.max(once.afterIndex, this.#access.core.commitIndex),
-        },
-        order: hints?.order,
-      }`,
+      find: `this.#proposeInOrder(calls, session, wait)`,
+      replace: `this.#proposeInOrder(calls, {
+        ...session,
+        place: { ...session.place, afterIndex: core.commitIndex },
+      }, wait)`,
     }],
   },
   {
@@ -170,51 +166,23 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a call whose response is lost fails with notAppended",
     tests: SIMULATED,
     patches: [{
-      find: `this.#answered(attempt, { error });`,
-      replace: `if (outcome === undefined) this.#answered(attempt, { error });
-    else {
-      this.#end();
-      this.#reject(withOutcome(error, "notAppended"));
-    }`,
-    }, {
-      find: `this.#sentCount > 0 && isRaftError(error)`,
-      replace: `false`,
-    }],
-  },
-  {
-    id: "rpc-resends-without-proof",
-    hazard: "§6.3",
-    what: "a call that one member has refused moves to a new session",
-    tests: SIMULATED,
-    patches: [{
-      find: `if (result === null) returned.push(call);`,
-      replace: `const isRefused = result?.error?.outcome === "notAppended" &&
-        result.error.code === "unknownCommand";
-      if (result === null || isRefused) returned.push(call);`,
-    }],
-  },
-  {
-    id: "rpc-compares-copies",
-    hazard: "§6.3",
-    what: "a copy that admits other calls than the first one is refused",
-    tests: SIMULATED,
-    patches: [{
-      find: `session?.nonce === BATCH_NONCE ? 0 : digestValue(command)`,
-      replace: `digestValue(command)`,
+      find: `rejectCommand(this.take(at), error, this.#sentCount > 0);`,
+      replace: `this.take(at).reject(
+        isRaftError(error) ? copyError(error, { outcome: "notAppended" }) : error,
+      );`,
     }],
   },
   {
     id: "rpc-drops-placeholders",
     hazard: "§6.3",
-    what: "the positions in a session depend on which calls a copy admits",
+    what: "the numbers in a session depend on which calls a copy admits",
     tests: SIMULATED,
     patches: [{
-      find: `prefix.map((call) => call?.caller === caller ? call : null)`,
-      replace: `prefix.filter((call) => call?.caller === caller)`,
+      find: `member.commandsInOrder(calls.slice(from, to), `,
+      replace: `member.commandsInOrder(calls.slice(from, to).filter(Boolean), `,
     }, {
-      find: `if (!proposal) return null;`,
-      replace: `if (!proposal) return null;
-    at = calls.slice(0, at).filter((it) => it?.caller === call.caller).length;`,
+      find: `describe(all[at - from])`,
+      replace: `describe(all[calls.slice(from, at).filter(Boolean).length])`,
     }],
   },
   {
@@ -237,12 +205,10 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "all calls of a request run under the first one's identity",
     tests: SIMULATED,
     patches: [{
-      find: `calls.run(admissions, fields, wantsCbor)`,
-      replace: `calls.run(
-          admissions.map((it) => isAdmitted(it) ? { ...it, caller } : it),
-          fields,
-          wantsCbor,
-        )`,
+      find:
+        `const calls = admissions.map((call) => isAdmitted(call) ? call : null);`,
+      replace: `const caller = admissions.find(isAdmitted)?.caller ?? "";
+    const calls = admissions.map((call) => isAdmitted(call) ? { ...call, caller } : null);`,
     }],
   },
   {
@@ -251,8 +217,8 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a slow authorize holds up the other calls of its request",
     tests: ["tests/integration/rpc/slow_authorize_test.ts"],
     patches: [{
-      find: `acceptsParts: !needsStatus`,
-      replace: `acceptsParts: needsStatus`,
+      find: `this.calls.some((call) => call && !call.hasThrown)`,
+      replace: `false`,
     }],
   },
   {
@@ -291,39 +257,8 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "the commands of an idle client are all authorized twice",
     tests: ["tests/integration/rpc/busy_authorize_test.ts"],
     patches: [{
-      file: "src/rpc/server/call_authorizer.ts",
-      find: `if (once === "prepare") {`,
-      replace: `if (once === null) {`,
-    }],
-  },
-  {
-    id: "rpc-shares-large-results",
-    hazard: "–",
-    what: "the results of late commands have no common limit",
-    tests: ["tests/integration/rpc/slow_authorize_test.ts"],
-    patches: [{
-      find: `if (!fits(outcome)) return DEFERRED;`,
-      replace: ``,
-    }],
-  },
-  {
-    id: "rpc-delays-retry",
-    hazard: "–",
-    what: "a failed call waits for the undecided ones before its retry",
-    tests: ["tests/integration/rpc/slow_authorize_test.ts"],
-    patches: [{
-      find: `if (this.#once !== "prepare") this.#branch(`,
-      replace: `if (this.#once === null) this.#branch(`,
-    }],
-  },
-  {
-    id: "rpc-splits-a-prepare",
-    hazard: "–",
-    what: "the commands of one request race for its session",
-    tests: ["tests/integration/rpc/order_test.ts"],
-    patches: [{
-      find: `if (this.#once !== "prepare") this.#branch(`,
-      replace: `this.#branch(`,
+      find: `return pending.decideRest(`,
+      replace: `void (`,
     }],
   },
   {
@@ -339,17 +274,13 @@ export const EDGE_BUGS: readonly Mutant[] = [
   {
     id: "rpc-key-replaces-session",
     hazard: "§6.3",
-    what: "a late copy of a keyed call runs after another has met a bug",
+    what: "a command with a key runs outside its session",
     tests: SIMULATED,
     patches: [{
-      find: `if (!proposal) return null;`,
-      replace: `if (!proposal) return null;
-    if (call.idempotencyKey !== undefined) {
-      return run<Reply>({ type: "command", command: call }).then(describeOutcome);
-    }`,
-    }, {
-      find: `call?.caller === caller ? call`,
-      replace: `call?.caller === caller && !call.idempotencyKey ? call`,
+      find: `      : session
+      ? this`,
+      replace: `      : session && !calls.some((call) => call?.idempotencyKey)
+      ? this`,
     }],
   },
   {
@@ -358,8 +289,8 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a retry fails with notAppended although its key has a result",
     tests: ["tests/integration/rpc/shared_requests_test.ts"],
     patches: [{
-      find: `call.reject(withKeyOutcome(call.sent, error))`,
-      replace: `call.reject(error)`,
+      find: `wasSent || sent.idempotencyKey !== undefined`,
+      replace: `wasSent`,
     }],
   },
 ];

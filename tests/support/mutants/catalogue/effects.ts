@@ -104,10 +104,8 @@ export const EFFECTS: readonly Mutant[] = [
       replace: `import { decodeEntry } from "../../rsm/command_codec.ts";
 export class Proposals`,
     }, {
-      find:
-        `this.#markAppended(chunk.slice(0, entries.length), "queued", outcome);`,
-      replace:
-        `this.#markAppended(chunk.slice(0, entries.length), "queued", outcome);
+      find: `this.#markAppended(appended, "queued", outcome);`,
+      replace: `this.#markAppended(appended, "queued", outcome);
         entries.forEach((entry, at) => {
           const { control } = decodeEntry(entry);
           const proposal = chunk[at];

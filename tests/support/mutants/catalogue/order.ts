@@ -7,71 +7,155 @@ import type { Bug, Mutant } from "../mutant.ts";
 
 const BUGS: readonly Bug[] = [
   {
-    id: "lane-never-chained",
+    id: "numbered-batch-runs-early",
     what: "a request runs although its predecessor has not",
     patches: [{
-      find: `isChained: after !== undefined`,
-      replace: `isChained: false`,
+      find: `after <= newest && newest < session.sequence`,
+      replace: `newest < session.sequence`,
     }],
   },
   {
-    id: "lane-cancels-nothing",
+    id: "numbered-batch-runs-late",
     what: "the late copy of an abandoned request runs after its successors",
     patches: [{
-      find: `cancels.length > 0 ? cancels : undefined`,
-      replace: `undefined`,
+      find: `after <= newest && newest < session.sequence`,
+      replace: `after <= newest`,
     }],
   },
   {
-    id: "lane-skips-blocked-call",
-    what: "later calls run although authorize has failed for an earlier one",
+    id: "cut-batch-uses-all-numbers",
+    what: "a batch is recorded beyond the last call that has run",
     patches: [{
-      find: `order ? admissions.findIndex(mayBeAdmittedLater) : -1`,
-      replace: `-1`,
-    }, {
-      find: `propose(session, order ? [] : [call])`,
-      replace: `propose(session, [call])`,
+      find: `atLastCall(session, this.#countCalls(effect))`,
+      replace: `atLastCall(session, this.#countCalls(effect) + 1)`,
     }],
   },
   {
-    id: "truncated-batch-continues-chain",
-    what: "the next request overtakes the calls that a member has left out",
-    tests: ["tests/integration/rpc/order_test.ts"],
+    id: "request-names-no-predecessor",
+    what: "pipelined requests run in the order of their arrival",
     patches: [{
-      find: `blockedAt < 0 && callers.size === 1`,
-      replace: `callers.size === 1`,
+      find: `last: earlier.at(-1)?.last ?? 0`,
+      replace: `last: 0`,
     }],
   },
   {
-    id: "lane-resends-last",
-    what: "newer commands overtake those that are resent",
+    id: "predecessor-abandoned-early",
+    what:
+      "a member stops waiting for a predecessor that the client still retries",
     patches: [{
-      find: `this.#entries.splice(at, count, ...added);`,
-      replace: `this.#entries.splice(at, count);
-    this.#entries.push(...added);`,
+      find: `now + order.afterMs`,
+      replace: `now`,
+    }],
+  },
+  {
+    id: "session-ends-in-doubt",
+    what:
+      "a new session starts although a late copy can still run in the old one",
+    patches: [{
+      find: `this.#abandoned = Math.max(this.#abandoned, entry.last);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "undecided-command-skipped",
+    what:
+      "a part of a request uses up the numbers of calls that authorize has yet to decide",
+    patches: [{
+      find: `undecidedAt ?? admissions.length`,
+      replace: `admissions.length`,
+    }],
+  },
+  {
+    id: "retry-ignores-stored-results",
+    what: "a member does not answer a retry from its session table",
+    patches: [{
+      find: `if (batch === undefined || batch.index > appliedIndex) return;`,
+      replace: `if (batch === undefined || appliedIndex >= 0) return;`,
+    }],
+  },
+  {
+    id: "throwing-authorize-blocks-session",
+    what: "later commands wait for one for which authorize throws",
+    patches: [{
+      find: `if (hasThrown) this.#place.release();`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sent-denial-is-not-appended",
+    what:
+      "a denial has the outcome notAppended, although a duplicate may have run",
+    patches: [{
+      find: `(code === "invalidCommand" || code === "tooLarge")`,
+      replace: `["forbidden", "invalidCommand", "tooLarge"].includes(code)`,
     }],
   },
   {
     id: "headers-reorder-commands",
     what: "commands are sent in the order in which their headers are ready",
     patches: [{
-      find: `order?.wait(sent, reading, timeoutMs, signal) ?? reading`,
-      replace: `reading`,
+      find: `if (first === command) return read;`,
+      replace: `if (first) return read;`,
     }],
   },
   {
-    id: "users-share-a-lane",
-    hazard: "–",
+    id: "users-share-a-session",
     what: "a command waits for the stuck commands of other users",
+    hazard: "–",
     patches: [{
-      find: `this.#lanes.delete(headersKey)`,
-      replace: `this.#lanes.delete("")`,
+      find: `this.#sessions.add(shareKey, calls)`,
+      replace: `this.#sessions.add("", calls)`,
     }, {
-      find: `getOrAdd(this.#lanes, headersKey, create)`,
-      replace: `getOrAdd(this.#lanes, "", create)`,
-    }, {
-      find: `canJoin && last !== undefined`,
-      replace: `false && last !== undefined`,
+      find: `http.sharing === "task" && last && !last.request`,
+      replace: `false`,
+    }],
+  },
+  {
+    id: "late-copy-ignores-restore",
+    what: "a late copy from before a restore runs after newer sessions",
+    tests: [],
+    scenario: "remote",
+    patches: [{
+      find: `order.historyId !== runner.historyId`,
+      replace: `false`,
+    }],
+  },
+  {
+    id: "discarded-turn-runs-again",
+    what:
+      "a command runs in a restored log after its successors were acknowledged",
+    tests: ["tests/unit/rpc/replaced_log_test.ts"],
+    patches: [{
+      find: `this.take(at).reject(rolledBack());`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "kept-result-is-discarded",
+    what: "a command fails after a move, although the new log has its result",
+    tests: ["tests/unit/rpc/replaced_log_test.ts"],
+    patches: [{
+      find: `first + at <= kept || `,
+      replace: ``,
+    }],
+  },
+  {
+    id: "replaced-log-ends-session",
+    what:
+      "a response from a replaced log ends a session that has a late copy in the new one",
+    tests: ["tests/unit/rpc/replaced_log_test.ts"],
+    patches: [{
+      find: `namedId !== progress.restore?.replacedId &&`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "resend-keeps-old-index",
+    what: "a resent request names an index that is ahead of the restored log",
+    tests: ["tests/unit/rpc/replaced_log_test.ts"],
+    patches: [{
+      find: `Math.min(this.#anchor.index, restoredThrough)`,
+      replace: `this.#anchor.index`,
     }],
   },
 ];
@@ -80,8 +164,8 @@ const BUGS: readonly Bug[] = [
 export const ORDER_BUGS: readonly Mutant[] = BUGS.map((bug) => ({
   hazard: "H147",
   tests: [
-    "tests/integration/simulator/runs/remote_client_test.ts",
     "tests/integration/rpc/order_test.ts",
+    "tests/integration/simulator/runs/remote_client_test.ts",
   ],
   ...bug,
 }));
