@@ -318,7 +318,8 @@ function describeRefusal(
   // keys in the body, and sets `unknown` itself.
   const hasKey = request.headers.has(KEY_HEADER.name);
   const result = describeError(error, hasKey ? "unknown" : "notAppended");
-  const hasThrown = once && !isAnswer && error.code !== "unknownCommand";
+  const hasThrown = once && !isAnswer && error.retryable &&
+    error.code !== "unknownCommand";
   return hasThrown ? { error: { ...result.error, hasThrown } } : result;
 }
 
