@@ -5,10 +5,13 @@
  */
 import type { Bug, Mutant } from "../mutant.ts";
 
+const SIMULATED = "tests/integration/simulator/runs/remote_client_test.ts";
+
 const BUGS: readonly Bug[] = [
   {
     id: "numbered-batch-runs-early",
     what: "a request runs although its predecessor has not",
+    tests: ["tests/unit/rsm/numbered_batches_test.ts"],
     patches: [{
       find: `after <= newest && newest < session.sequence`,
       replace: `newest < session.sequence`,
@@ -17,6 +20,7 @@ const BUGS: readonly Bug[] = [
   {
     id: "numbered-batch-runs-late",
     what: "the late copy of an abandoned request runs after its successors",
+    tests: ["tests/unit/rsm/numbered_batches_test.ts"],
     patches: [{
       find: `after <= newest && newest < session.sequence`,
       replace: `after <= newest`,
@@ -60,6 +64,7 @@ const BUGS: readonly Bug[] = [
     id: "undecided-command-skipped",
     what:
       "a part of a request uses up the numbers of calls that authorize has yet to decide",
+    tests: ["tests/integration/rpc/slow_authorize_test.ts"],
     patches: [{
       find: `undecidedAt ?? admissions.length`,
       replace: `admissions.length`,
@@ -113,8 +118,6 @@ const BUGS: readonly Bug[] = [
   {
     id: "late-copy-ignores-restore",
     what: "a late copy from before a restore runs after newer sessions",
-    tests: [],
-    scenario: "remote",
     patches: [{
       find: `order.historyId !== runner.historyId`,
       replace: `false`,
@@ -163,9 +166,7 @@ const BUGS: readonly Bug[] = [
 /** All mutants of this file. */
 export const ORDER_BUGS: readonly Mutant[] = BUGS.map((bug) => ({
   hazard: "H147",
-  tests: [
-    "tests/integration/rpc/order_test.ts",
-    "tests/integration/simulator/runs/remote_client_test.ts",
-  ],
+  tests: [SIMULATED],
+  scenario: "remote",
   ...bug,
 }));
