@@ -479,7 +479,6 @@ export const REMOTE_SCENARIO_MARKS = [
   "remoteCutOnFollower",
   "remoteLogReplaced",
   "remoteLateCopyMetNewLog",
-  "remoteRanAgainAfterRestore",
   "remoteTurnDiscarded",
   "remoteOutlastedRestore",
   "remoteOutlastedMove",

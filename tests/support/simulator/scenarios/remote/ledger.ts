@@ -134,7 +134,7 @@ export class Ledger implements JournalObserver {
   }
 
   #record(effect: JournalEffect): void {
-    const { marks, time } = this.#deployment;
+    const { time } = this.#deployment;
     const { caller, id, previous, token } = effect;
     const command = present(this.commands[id]);
     const { followedAt = Infinity, user } = command;
@@ -159,7 +159,6 @@ export class Ledger implements JournalObserver {
     if (!command.wasAdmitted || caller !== command.caller) {
       fail("exactlyOnce", `Command ${id} ran for ${caller} without permission`);
     }
-    if (command.hasEffect) marks.hit("remoteRanAgainAfterRestore");
     command.hasEffect = true;
     checkNotAppended(command);
     this.#effects.set(token, {
