@@ -150,6 +150,7 @@ async function enqueue(
         : `${timeoutMs} ${consistency} ${headersKey}`,
       headersKey,
       runAsCaller: captureContext(),
+      thrownCount: 0,
       resolve,
       reject,
     });

@@ -53,7 +53,7 @@ interface SessionAnchor {
 const SMALL_LENGTH = 1_500;
 /** An older member can only say which field it does not know. */
 const MISMATCH =
-  "Cannot run the command: the client, the member and its leader run different releases of Balsa. Upgrade the members, or reload or update the client";
+  "Cannot run the command: the client, the member and its leader run different releases of Balsa. Upgrade the member and the leader, or update the client if it is the older one";
 
 export class CommandRequest extends SharedRequest {
   /** True if the session has run its last number, so that no late copy can run. */
@@ -133,7 +133,7 @@ export class CommandRequest extends SharedRequest {
     else if (index === undefined) return await this.#prepare(attempt, Infinity);
     const value = { historyId, index: index ?? 0 };
     // One admitted call is enough.
-    const failure = index === undefined && this.#toFailure(last, failures);
+    const failure = index === undefined && this.#toFailure(failures);
     return failure || { value, leader: isLeader ? attempt.address : undefined };
   }
 
@@ -161,7 +161,7 @@ export class CommandRequest extends SharedRequest {
     settle(last);
     const leader = last.body.isLeader ? attempt.address : undefined;
     // A command that is handed back must not fail with another one's error.
-    const failure = !isHandedBack && this.#toFailure(last, failures);
+    const failure = !isHandedBack && this.#toFailure(failures);
     return failure || { value: undefined, leader };
   }
 
@@ -197,9 +197,10 @@ export class CommandRequest extends SharedRequest {
 
   /** @param failures Receives why each remaining command needs another attempt. */
   #settle(
-    { body: { newest = 0 }, outcomes }: ReadResponse,
+    { outcomes }: ReadResponse,
     failures: Map<number, Failure>,
   ): void {
+    const { first, progress } = this.#place;
     for (const [at, outcome] of outcomes) {
       if (outcome === null) continue;
       if (!("isFinal" in outcome)) {
@@ -207,9 +208,10 @@ export class CommandRequest extends SharedRequest {
       } else if (outcome.isFinal) this.take(at).reject(outcome.error);
       else {
         const error = this.#checkOutcome(at, outcome.error);
-        // Its number is used up, and no earlier attempt has left a result.
-        const isSkipped = this.#place.first + at <= newest &&
-          this.#sentCount === 1 && !this.calls[at]?.hasThrown;
+        // Once its number is used up, only a lost result or an HTTP status is worth a retry.
+        const { thrownCount = 0 } = this.calls[at] ?? {};
+        const isSkipped = first + at <= progress.newest &&
+          (thrownCount > 1 || thrownCount === 0 && this.#sentCount === 1);
         if (error.retryable && !isSkipped) {
           failures.set(at, { ...outcome, error });
         } else rejectCommand(this.take(at), error);
@@ -218,17 +220,14 @@ export class CommandRequest extends SharedRequest {
   }
 
   /** Returns why the attempt has failed, if any command needs another one. */
-  #toFailure(
-    { status }: ReadResponse,
-    failures: Map<number, Failure>,
-  ): Failure | undefined {
+  #toFailure(failures: Map<number, Failure>): Failure | undefined {
     const [failure] = failures.values();
     if (failure === undefined) return;
     this.#failures.set(failure.error, failures);
     // An exception of `authorize` concerns only its own command.
-    const hasThrown =
-      status === 500 && isRaftError(failure.error, "unreachable") ||
-      this.openCalls.every(({ hasThrown }) => hasThrown);
+    const hasThrown = this.openCalls.every(({ thrownCount }) =>
+      thrownCount > 0
+    );
     if (hasThrown) this.#place.release();
     return failure;
   }

@@ -437,11 +437,12 @@ class CallRun<T> {
 /**
  * A call fails with its most informative error. A member's error is better than a
  * proxy's refusal, which is better than no response. The last attempt often times out
- * only because little time was left, so any other error of a member is better.
+ * only because little time was left, so any other error of a member is better. That
+ * also holds for a member of another release, which has not looked at the call.
  */
 function rankDetail({ code }: RaftError, { isRefusal }: Failure): number {
   if (code === "unreachable") return isRefusal ? 1 : 0;
-  return code === "timeout" ? 2 : 3;
+  return code === "timeout" || code === "unsupportedProtocol" ? 2 : 3;
 }
 
 function notSent(isLate: boolean): RaftError {

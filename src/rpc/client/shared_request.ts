@@ -47,8 +47,8 @@ export interface RemoteCall extends EncodedCall, Wait {
   /** Equal for calls with the same headers. */
   readonly headersKey: string;
   readonly runAsCaller: RunInContext;
-  /** Set if `authorize` has thrown for it, which only an HTTP status can report. */
-  hasThrown?: boolean;
+  /** How often `authorize` has thrown for it. */
+  thrownCount: number;
   readonly resolve: (reply: Reply) => void;
   readonly reject: (error: unknown) => void;
 }
@@ -143,7 +143,7 @@ export abstract class SharedRequest {
     const calls = this.calls.map((call) => call && call.sent);
     // Only a whole response has an HTTP status for what `authorize` has thrown.
     const hints = {
-      acceptsParts: this.calls.some((call) => call && !call.hasThrown),
+      acceptsParts: this.calls.some((call) => call && call.thrownCount === 0),
       hasOnlySignal: this.calls.every((call) => !call || call.hasOnlySignal),
     };
     const response = await request(
@@ -173,7 +173,8 @@ export abstract class SharedRequest {
           outcomes.set(at, result && toReply(result));
           continue;
         }
-        const { hasThrown = false, isFinal = false } = result.error ?? {};
+        const { hasThrown, isFinal = false } = result.error ??
+          { hasThrown: response.status === 500 };
         const failure = toFailure(
           http,
           address,
@@ -181,7 +182,7 @@ export abstract class SharedRequest {
           result,
           result !== body,
         );
-        call.hasThrown ||= hasThrown;
+        if (hasThrown) call.thrownCount++;
         outcomes.set(at, { ...failure, isFinal });
       }
       return { body, outcomes, status: response.status };

@@ -79,7 +79,7 @@ const OVERTAKEN: Result = {
   error: {
     code: "timeout",
     message:
-      "Cannot run the call in order: an earlier attempt was refused, and later commands have gone ahead",
+      "Cannot run the call in order: an earlier attempt was refused, as when authorize throws, and later commands have gone ahead",
     outcome: "unknown",
     isFinal: true,
   },

@@ -58,7 +58,7 @@ const UNDECIDED: Result = {
   error: {
     code: "unreachable",
     message:
-      "Cannot authorize the call in time: authorize hangs or keeps failing. See the server's log",
+      "Cannot authorize the call in time: authorize hangs for it, or for an earlier command",
   },
 };
 const STILL_QUEUED: Result = {

@@ -22,7 +22,7 @@ const KEY = /^key(?:Type)?$/;
 /** A lazy schema can be endless. */
 const MAX_PARTS = 50_000;
 const REASON =
-  "the schema would drop this property. Declare it, or keep unknown properties with z.looseObject";
+  "the schema would drop this property. Leave it out, declare it, or keep unknown properties with z.looseObject";
 
 type Parser = (input: unknown) => unknown;
 type Path = (string | number)[];
