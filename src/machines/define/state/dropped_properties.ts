@@ -15,10 +15,10 @@ import { listParts } from "./fingerprint.ts";
 
 /** The libraries whose schemas show their transforms in their structure. */
 const TRANSPARENT: readonly unknown[] = ["arktype", "valibot", "zod"];
-/** The parts of their schemas that can replace a value. */
-const TRANSFORM = /^(?:catchValue|fallback|morphs|transform|tx)$/;
-/** The parts that check the keys of a record or a map. */
-const KEY = /^key(?:Type)?$/;
+/** The transformations of Valibot that only change the static type. */
+const TYPE_ONLY: readonly unknown[] = ["brand", "flavor", "guard", "readonly"];
+/** The checks of Zod that rewrite a string without a function to show for it. */
+const REWRITE = new Set<unknown>(["toLowerCase", "toUpperCase", "trim", "url"]);
 /** A lazy schema can be endless. */
 const MAX_PARTS = 50_000;
 const REASON =
@@ -26,6 +26,12 @@ const REASON =
 
 type Parser = (input: unknown) => unknown;
 type Path = (string | number)[];
+type Rule = (
+  isKept: boolean,
+  owner: object,
+  name: string,
+  output: unknown,
+) => boolean;
 
 export class DroppedPropertyError extends TypeError {
   readonly issues: readonly [{ message: string; path: Path }];
@@ -47,7 +53,7 @@ export function refuseDropped(schema: unknown, parse: Parser): Parser {
     const sent = transforms ? deepCopy(input, (bytes) => bytes) : input;
     const output = parse(input);
     let path = findPath(sent, output, isMissing);
-    if (path && transforms) path = findUnread(sent, parse);
+    if (path && transforms) path = findUnread(sent, output, parse);
     if (path) throw new DroppedPropertyError(path);
     return output;
   };
@@ -65,15 +71,31 @@ function hasTransform(schema: object, role: "key" | "value"): boolean {
   const isKey = role === "key";
   const nodes = new Set([schema]);
   for (const node of nodes) {
-    for (const [name, part] of listParts(node)) {
-      if (TRANSFORM.test(name) || part === "transformation") return true;
-      if (!isObject(part)) continue;
-      if (!isKey && KEY.test(name) && hasTransform(part, "key")) return true;
-      if (isKey || !takesString(part)) nodes.add(part);
+    const parts = Object.fromEntries(listParts(node));
+    if (isTransform(parts)) return true;
+    if (isKey && REWRITE.has(parts.format ?? parts.kind)) return true;
+    // The `type` of a shape is a user's schema, and so is its `key`.
+    const isNode = typeof (parts.typeName ?? parts.type) === "string";
+    const key = isNode && !isKey && (parts.keyType ?? parts.key);
+    if (isObject(key) && hasTransform(key, "key")) return true;
+    for (const part of Object.values(parts)) {
+      if (isObject(part) && (isKey || !takesString(part))) nodes.add(part);
     }
     if (nodes.size > MAX_PARTS) return true;
   }
   return false;
+}
+
+/** A name alone proves nothing, because shapes and defaults have the user's. */
+function isTransform(parts: Record<string, unknown>): boolean {
+  const { kind, type, transform, tx, catchValue, morphs } = parts;
+  if ("~run" in parts) {
+    return "fallback" in parts ||
+      kind === "transformation" && !TYPE_ONLY.includes(type);
+  }
+  // Beside `_def`, `transform` is a method that every schema of Zod 3 has.
+  return Array.isArray(morphs) ||
+    typeof (transform ?? tx ?? catchValue) === "function" && !("_def" in parts);
 }
 
 function takesString(node: object): boolean {
@@ -81,28 +103,33 @@ function takesString(node: object): boolean {
   return type === "pipe" && first ? takesString(first) : type === "string";
 }
 
-function isMissing(_: object, name: string | number, output: unknown): boolean {
-  return !isObject(output) || !Object.hasOwn(output, name);
-}
+const isMissing: Rule = (isKept) => !isKept;
 
-/** Returns the path of the first property of `input` that `isDropped` accepts. */
+/** Returns the path of the first property of `input` that the rule drops. */
 function findPath(
   input: unknown,
   output: unknown,
-  isDropped: typeof isMissing,
+  drops: Rule,
 ): Path | undefined {
   const items = toItems(input);
-  const kept = toItems(output);
   if (!isContainer(items)) return;
+  const kept = isObject(output) ? toItems(output) as typeof items : {};
   const names = Array.isArray(items) ? items.keys() : Object.keys(items);
+  const taken = new Set<string | number>();
   for (const name of names) {
     const value = items[name];
     if (value === undefined) continue;
+    // A record with numeric keys keeps "02" as "2", unless another key took that.
+    let key = Object.hasOwn(kept, name) ? name : String(Number(name));
+    if (Object.hasOwn(items, key) || taken.has(key)) key = name;
+    else taken.add(key);
+    const isKept = Object.hasOwn(kept, key);
     // The items of a set or map have no names, and may become equal.
-    if (items === input && isDropped(items, name, kept)) return [name];
+    if (items === input && drops(isKept, items, `${name}`, output)) {
+      return [name];
+    }
     if (typeof value !== "object") continue;
-    const inner = isObject(kept) && kept[name];
-    const path = value !== inner && findPath(value, inner, isDropped);
+    const path = value !== kept[key] && findPath(value, kept[key], drops);
     if (path) return [name, ...path];
   }
 }
@@ -118,9 +145,14 @@ function toItems(value: unknown): unknown {
 
 /**
  * Parses a copy of the input that records each access. An object that the schema
- * never looks into counts as one value, as for `z.unknown()`.
+ * never looks into counts as one value, as for `z.unknown()`, unless it became
+ * empty: `z.object({})` does not look either.
  */
-function findUnread(input: unknown, parse: Parser): Path | undefined {
+function findUnread(
+  input: unknown,
+  output: unknown,
+  parse: Parser,
+): Path | undefined {
   const reads = new Map<unknown, Set<unknown>>();
   const sources = new Map<object, object>();
   const readsOf = (copy: object) =>
@@ -158,10 +190,12 @@ function findUnread(input: unknown, parse: Parser): Path | undefined {
       }
     }
   } catch {
-    // The schema has accepted the original. `structuredClone` refuses a proxy.
-    return undefined;
+    // `structuredClone` refuses a proxy. Without the reads, only the output counts.
+    return findPath(input, output, isMissing);
   }
-  const isUnread = (owner: object, name: string | number) =>
-    reads.get(owner)?.has(String(name)) === false;
-  return findPath(input, undefined, isUnread);
+  const isUnread: Rule = (_, owner, name, kept) =>
+    reads.has(owner)
+      ? !reads.get(owner)?.has(name)
+      : isPlainObject(kept) && Object.keys(kept).length === 0;
+  return findPath(input, output, isUnread);
 }

@@ -25,6 +25,9 @@ const CHECK_TESTS = [
 const MIGRATION_TESTS = [
   "tests/unit/machines/define/releases/migrations_test.ts",
 ];
+const DROP_TESTS = [
+  "tests/integration/machines/define/state/dropped_properties_test.ts",
+];
 const PROPERTY_TESTS = [
   "tests/unit/machines/define/releases/new_properties_test.ts",
 ];
@@ -233,6 +236,36 @@ export const TABLES: readonly Mutant[] = [
     patches: [{
       find: `problems, handler.parseWhole)`,
       replace: `problems)`,
+    }],
+  },
+  {
+    id: "failed-second-parse-accepts",
+    hazard: "–",
+    what: "a schema that clones may drop any property",
+    tests: DROP_TESTS,
+    patches: [{
+      find: `return findPath(input, output, isMissing);`,
+      replace: `return undefined;`,
+    }],
+  },
+  {
+    id: "empty-object-drops-properties",
+    hazard: "–",
+    what: "an empty object schema beside a transform drops every property",
+    tests: DROP_TESTS,
+    patches: [{
+      find: `isPlainObject(kept) && Object.keys(kept).length === 0`,
+      replace: `false`,
+    }],
+  },
+  {
+    id: "numeric-keys-collide",
+    hazard: "–",
+    what: "two keys of a record that are the same number lose a value",
+    tests: DROP_TESTS,
+    patches: [{
+      find: `else taken.add(key);`,
+      replace: ``,
     }],
   },
   {

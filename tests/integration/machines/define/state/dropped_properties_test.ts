@@ -39,6 +39,18 @@ class Box {
   }
 }
 
+/** Names that have a meaning in the structure of some library's schemas. */
+const MARKERS = [
+  "catchValue",
+  "fallback",
+  "key",
+  "keyType",
+  "morphs",
+  "transform",
+  "tx",
+  "type",
+];
+
 type Form = [schema: z.ZodType, input: unknown];
 
 /** A schema, an input that it knows, and each object of that input. */
@@ -65,6 +77,12 @@ function generate(
     [schema.pick({ kind: true }).and(z.object({ inner })), input],
     [z.looseObject({ schema }), { schema: input, extra: { deep: 1 } }],
   ];
+  const name = present(MARKERS[Math.floor(random() * MARKERS.length)]);
+  forms.push(
+    [z.object({ [name]: schema }), { [name]: input }],
+    [z.record(z.number(), schema), { "02": input }],
+    [z.record(z.coerce.number(), schema), { "1.0": input }],
+  );
   if (transforms) {
     forms.push(
       [schema.transform(({ inner }) => ({ renamed: inner })), input],
@@ -166,6 +184,100 @@ describe("a command's schema", () => {
     assertEquals(checker(optional)({ added: 1 }), "added");
   });
 
+  // The first option reads `added`, so only a check of the output refuses it.
+  const zodUnion = z.union([z.object({ added: z.string() }), LINK]);
+  const vUnion = v.union([v.object({ added: v.string() }), V_LINK]);
+  const zod3Union = z3.union([
+    z3.object({ added: z3.string() }),
+    z3.object({ url: z3.string() }),
+  ]);
+  const link = { url: "a", added: 1 };
+
+  it("does not take a change of the static type for a transform", () => {
+    for (
+      const action of [
+        v.brand("a"),
+        v.flavor("a"),
+        v.readonly(),
+        v.guard((_): _ is never => true),
+      ]
+    ) {
+      assertEquals(checker(v.pipe(vUnion, action as never))(link), "added");
+    }
+  });
+
+  it("does not take the user's names and values for a transform", () => {
+    for (const name of MARKERS) {
+      const defaults = { type: "a", kind: "transformation", [name]: "a" };
+      for (
+        const schema of [
+          z.object({ link: zodUnion, [name]: z.string().trim().optional() }),
+          z.object({
+            link: zodUnion,
+            a: z.enum(["type", name, "transformation"]).optional(),
+          }),
+          z3.object({ link: zod3Union, [name]: z3.string().trim().optional() }),
+          v.object({
+            link: vUnion,
+            [name]: v.optional(v.pipe(v.string(), v.trim())),
+          }),
+          v.object({ link: vUnion, a: v.optional(v.any(), defaults) }),
+          type({ link: { "+": "delete" }, [`${name}?`]: "string" } as never),
+        ]
+      ) {
+        assertEquals(
+          checker(schema)({ link: { added: 1, url: "a" } }),
+          "link.added",
+          name,
+        );
+      }
+    }
+  });
+
+  it("refuses the properties of an empty object beside a transform", () => {
+    for (
+      const schema of [
+        z.object({ id: z.int().transform(String), empty: z.object({}) }),
+        v.object({
+          id: v.pipe(v.number(), v.transform(String)),
+          empty: v.object({}),
+        }),
+      ]
+    ) {
+      assertEquals(checker(schema)({ id: 1, empty: {} }), undefined);
+      assertEquals(
+        checker(schema)({ id: 1, empty: { added: 1 } }),
+        "empty.added",
+      );
+    }
+  });
+
+  it("refuses what the output lacks if the second parse throws", () => {
+    const clone = z.unknown().transform((it) => structuredClone(it));
+    const check = checker(z.object({ link: clone }));
+    assertEquals(check({ link }), undefined);
+    assertEquals(check({ link, added: 1 }), "added");
+    assertEquals(checker(clone.pipe(LINK))(link), "added");
+    assertEquals(
+      checker(clone.pipe(LINK).transform(rename))({ url: "a" }),
+      "url",
+    );
+  });
+
+  it("refuses numeric keys only if they collide", () => {
+    for (const key of [z.number(), z.coerce.number()]) {
+      const check = checker(z.record(key, z.int()));
+      assertEquals(check({ "1.0": 1, "02": 2, 3: 3 }), undefined);
+      assertEquals(check({ 2: 1, "02": 2 }), "02");
+      assertEquals(check({ "02": 1, "2.0": 2 }), "2.0");
+    }
+  });
+
+  it("refuses items that a parse only counts", () => {
+    const parse = ({ list }: { list: number[] }) => list.length;
+    assertEquals(checker({ parse })({ list: [1, 2] }), "list.0");
+  });
+
   const data = { type: "note", more: { deep: [1] } };
   const isNote = (it: unknown) => (it as typeof data).type === "note";
   const moved = (schema: z.ZodType) =>
@@ -205,10 +317,18 @@ describe("a command's schema", () => {
     ],
     "a fallback": [LINK.nullable().catch(null), { url: 1 }],
     "a fallback of Valibot": [v.fallback(v.nullable(V_LINK), null), { url: 1 }],
-    "a clone": [
-      z.preprocess((it) => structuredClone(it), LINK.transform(rename)),
-      { url: "a" },
+    "a clone": [z.preprocess((it) => structuredClone(it), LINK), { url: "a" }],
+    "renamed keys of Zod 3": [z3.record(z3.string().trim(), z3.number()), {
+      " a": 1,
+    }],
+    "trimmed URLs as keys": [z.record(z.url(), z.int()), {
+      " https://a.example ": 1,
+    }],
+    "a fallback of Zod 3": [
+      z3.object({ url: z3.string() }).nullable().catch(null),
+      { url: 1 },
     ],
+    "an overwrite": [LINK.overwrite(rename as never), { url: "a" }],
     "bytes and dates": [
       z.object({ at: z.date(), bytes: z.instanceof(Uint8Array) })
         .transform((it) => Object.values(it)),
