@@ -45,7 +45,8 @@ export interface SessionLimitOptions {
   /**
    * Number of results stored per client, at least 1. The results with the
    * highest sequence numbers are kept. This is also the number of commands that
-   * a client can have in progress at the same time.
+   * a client can have in progress at the same time. A remote client uses one
+   * result per batch, and its retry fails once this many have followed.
    *
    * @default {1_024}
    */

@@ -44,12 +44,12 @@ export class HeldCall extends PendingCall<void> {
 }
 
 /** A request ends early once its results have this size, which bounds a response. */
-const MAX_RESULT_BYTES = 1 << 20;
+export const MAX_RESPONSE_BYTES = 8 << 20;
 
 export class HeldRequest {
   readonly place: RequestPlace;
   /** A `null` only uses up its number. */
-  readonly calls: readonly (HeldCall | null)[];
+  readonly calls: (HeldCall | null)[];
   readonly wait: ProposalWait;
   readonly outcomes: HeldOutcome[];
   readonly ended: PromiseWithResolvers<void> = Promise.withResolvers();
@@ -62,11 +62,12 @@ export class HeldRequest {
   mayBeEarly = false;
   /** The error of a batch, which ends the request. */
   error: unknown;
+  /** Until a batch has its result, this counts the size of its entry. */
   resultBytes = 0;
 
   constructor(
     place: RequestPlace,
-    calls: readonly (HeldCall | null)[],
+    calls: (HeldCall | null)[],
     wait: ProposalWait,
   ) {
     this.place = place;
@@ -85,7 +86,7 @@ export class HeldRequest {
   }
 
   get isFull(): boolean {
-    return this.resultBytes >= MAX_RESULT_BYTES;
+    return this.resultBytes >= MAX_RESPONSE_BYTES;
   }
 
   /** Returns the number that must have run before the call at a position. */

@@ -74,13 +74,17 @@ export class RemoteSessions<R> {
     const request = new HeldRequest(place, held, wait);
     request.listener = listener;
     request.readStored(this.#context.runner);
+    const { client } = place;
+    // Unless something here waits for its numbers, another member may yet accept it.
+    let isQueued = this.#pipelines.has(client);
     for (const [at, call] of held.entries()) {
       if (!call || request.outcomes[at] || request.isFull) continue;
-      this.#accept(call, calls[at] as NumberedCall, wait);
+      const hasRoom = this.#accept(call, calls[at] as NumberedCall, wait);
+      isQueued ||= call.data !== undefined;
+      // The calls ahead will make room, so the client resends these after them.
+      if (!hasRoom && isQueued) held.length = request.outcomes.length = at;
     }
-    const { client } = place;
-    // If nothing here waits for its numbers, another member may yet accept it.
-    if (!this.#pipelines.has(client) && !held.some((call) => call?.data)) {
+    if (!isQueued || held.length === 0) {
       return held.map((call, at) => request.outcomes[at] ?? call?.refusal);
     }
     const { proposals, sessionLimits } = this.#parts;
@@ -112,10 +116,17 @@ export class RemoteSessions<R> {
     this.#calls.stop(() => this.#context.stopError("unknown"));
   }
 
-  #accept(call: HeldCall, { encode }: NumberedCall, wait: ProposalWait): void {
+  /** Returns false if the call exceeds a limit on the pending ones. */
+  #accept(
+    call: HeldCall,
+    { encode }: NumberedCall,
+    wait: ProposalWait,
+  ): boolean {
     const { room } = this.#parts.proposals;
+    let hasRoom = true;
     try {
       const data = encode();
+      hasRoom = room.checkLimits(data.length)?.code !== "overloaded";
       const refusal = room.reserveBatched(data.length, wait);
       if (refusal !== null) throw refusal;
       call.data = data;
@@ -125,6 +136,7 @@ export class RemoteSessions<R> {
       call.refusal = error as RaftError;
       this.#calls.refuse(error).catch(noop);
     }
+    return hasRoom;
   }
 
   #settle(call: HeldCall | null, outcome: HeldOutcome): HeldOutcome {

@@ -2,16 +2,18 @@
  * Proposes the requests of one remote session until each has run, in batches that
  * do not wait for each other's commit.
  *
- * If the leader cuts a batch short, those behind it run nothing. So, as in TCP's
- * congestion control, a window limits the batches whose extent is still unknown.
- * A leader knows it as soon as it appends a batch, and a follower once that commits.
+ * If the leader cuts a batch short, those behind it run nothing. A leader learns of
+ * a cut as it appends the batch, and continues at once. A follower learns of it only
+ * when the batch commits. So it keeps later batches to the size that has fit, and, as
+ * in TCP's congestion control, halves its window of batches in flight.
  *
  * @module
  */
 import {
-  BATCH_BYTES,
   type BatchReply,
   encodeNumbered,
+  FULL_LOAD,
+  MAX_BATCH_CALLS,
   NO_CALL,
 } from "../../codec/batch.ts";
 import { checkSize } from "../../codec/value_size.ts";
@@ -22,7 +24,12 @@ import { Proposal } from "../writes/proposal.ts";
 import { expired } from "../writes/proposal_errors.ts";
 import { ENVELOPE_BYTES } from "../writes/proposal_room.ts";
 import type { Proposals } from "../writes/proposals.ts";
-import { type HeldCall, type HeldRequest, toSession } from "./held_request.ts";
+import {
+  type HeldCall,
+  type HeldRequest,
+  MAX_RESPONSE_BYTES,
+  toSession,
+} from "./held_request.ts";
 
 export class SessionPipeline<R> {
   /** By the number of their first call. Copies of a request may overlap. */
@@ -31,7 +38,10 @@ export class SessionPipeline<R> {
   readonly #proposals: Proposals<R>;
   /** The batches of which this member does not know how many calls have run. */
   readonly #unknown = new Set<Proposal<R>>();
-  #window = Infinity;
+  #window = MAX_BATCH_CALLS;
+  #maxCalls = MAX_BATCH_CALLS;
+  /** True if the batches in `#unknown` follow one that has not run in full. */
+  #isBroken = false;
 
   constructor(context: MemberContext, proposals: Proposals<R>) {
     this.#context = context;
@@ -50,6 +60,8 @@ export class SessionPipeline<R> {
     for (const request of [...this.requests]) {
       if (request.batchCount === 0 && this.#isOver(request)) this.#end(request);
     }
+    this.#isBroken &&= this.#unknown.size > 0;
+    if (this.#isBroken) return;
     for (const request of this.requests) {
       while (request.unsentAt < request.calls.length) {
         if (request.error || request.isFull) return;
@@ -95,7 +107,7 @@ export class SessionPipeline<R> {
     const encoded: Uint8Array[] = [];
     const accepted: HeldCall[] = [];
     let bytesLeft = context.settings.core.maxEntryBytes - ENVELOPE_BYTES;
-    for (const call of calls.slice(at)) {
+    for (const call of calls.slice(at, at + this.#maxCalls)) {
       bytesLeft -= (call?.data ?? NO_CALL).length;
       if (bytesLeft < 0 || call && call.owner !== owner) break;
       encoded.push(call?.data ?? NO_CALL);
@@ -109,30 +121,50 @@ export class SessionPipeline<R> {
       );
     const { promise, reject, resolve } = Promise.withResolvers<Committed<R>>();
     const batch = new Proposal<R>(data, wait, resolve, reject);
+    /** Returns true if this is news, and the batch was cut. */
     const learn = (ranCount: number) => {
-      if (!this.#unknown.delete(batch)) return;
-      if (ranCount < encoded.length) {
-        this.#window = 1;
-        if (ranCount > 0) request.unsentAt = at + ranCount;
-      } else if (at === 0) this.#window++;
+      const isShort = this.#unknown.delete(batch) && ranCount < encoded.length;
+      this.#isBroken ||= isShort;
+      if (isShort && ranCount > 0) request.unsentAt = at + ranCount;
+      return isShort && ranCount > 0;
+    };
+    let countedBytes = 0;
+    const count = (bytes: number) => {
+      request.resultBytes += bytes - countedBytes;
+      countedBytes = bytes;
     };
     batch.listener = (progress) => {
       request.listener?.(progress);
       const newest = context.executor.sessions?.newest(toSession(place)) ?? 0;
-      // Large results must count toward `isFull` before the request goes on.
-      if (newest < place.first + at || batch.entryBytes >= BATCH_BYTES) return;
-      learn(newest - place.first - at + 1);
+      if (newest < place.first + at) return;
+      count(batch.entryBytes);
+      if (learn(newest - place.first - at + 1)) this.#window = 1;
+      else if (at === 0) this.#window++;
       // Flushing the proposals is not reentrant.
       queueMicrotask(() => this.advance());
     };
     void promise.then(({ result }) => {
-      const { value: outcomes = [] } = result as BatchReply;
+      const { load = 0, value: outcomes = [] } = result as BatchReply;
+      const { length } = outcomes;
       outcomes.forEach((outcome, n) => request.record(at + n, outcome));
-      if (request.openAt >= 0) {
-        request.resultBytes += checkSize(outcomes, Infinity);
+      count(request.openAt < 0 ? 0 : checkSize(outcomes, Infinity));
+      request.mayBeEarly ||= length === 0;
+      if (!this.#unknown.has(batch)) return;
+      if (learn(length)) {
+        this.#maxCalls = length;
+        this.#window = Math.ceil(this.#window / 2);
+      } else if (length > 0) {
+        if (load < FULL_LOAD / 2) {
+          this.#maxCalls = Math.max(this.#maxCalls, 2 * length);
+        }
+        this.#window++;
       }
-      request.mayBeEarly ||= outcomes.length === 0;
-      learn(outcomes.length);
+      // The results that are under way must fit in a response, too.
+      this.#window = Math.min(
+        this.#window,
+        Math.ceil(MAX_RESPONSE_BYTES / countedBytes),
+        MAX_BATCH_CALLS,
+      );
     }, (error) => {
       // Only a leader that knows no numbered batches refuses one with this code.
       request.error ??= isRaftError(error, "unknownCommand")

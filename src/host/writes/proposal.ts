@@ -72,7 +72,7 @@ export class Proposal<R> extends PendingCall<Committed<R>> {
   index: LogIndex = 0;
   term: Term = 0;
   /** The size of its entry, if this member has appended it. */
-  entryBytes = Infinity;
+  entryBytes = 0;
   /**
    * Another proposal that was appended at the same index in another term
    * (H105).

@@ -5,7 +5,7 @@
  * @module
  */
 import { getOrAdd } from "../../util/maps.ts";
-import { MAX_SHARED_BYTES, MAX_SHARED_CALLS } from "../protocol.ts";
+import { MAX_SHARED_BYTES, MAX_SHARED_CALLS, TIMEOUT_MS } from "../protocol.ts";
 import { CommandSessions } from "./command_sessions.ts";
 import { QueryRequest } from "./query_request.ts";
 import type { RemoteCall, RequestContext } from "./shared_request.ts";
@@ -20,6 +20,12 @@ const WAIT_MS = 5;
  * times.
  */
 const MAX_GAP_MS = 50;
+/**
+ * The same limit for commands that wait in their session, as a fraction of their time.
+ * A session may be down to one request per round trip, which must then carry all that
+ * have arrived, or the queue would grow until they expire.
+ */
+const SESSION_GAP_RATIO = 0.05;
 const GROWTH = 1.1;
 
 /** Queues either the commands or the queries of a client. */
@@ -41,7 +47,7 @@ export class CallQueue {
     this.#context = context;
     this.#sessions = type === "query" ? undefined : new CommandSessions({
       ...context,
-      split: splitCalls,
+      split: (calls) => splitCalls(calls, MAX_SHARED_CALLS, SESSION_GAP_RATIO),
       run: (request) => this.#start(request),
     });
   }
@@ -116,7 +122,8 @@ export class CallQueue {
 /** Divides calls into requests, in order. Drops the aborted ones. */
 function splitCalls(
   all: readonly RemoteCall[],
-  maxCalls = MAX_SHARED_CALLS,
+  maxCalls: number,
+  gapRatio = 0,
 ): RemoteCall[][] {
   const requests: RemoteCall[][] = [];
   let length = 0;
@@ -125,10 +132,11 @@ function splitCalls(
     length += call.length;
     const calls = requests.at(-1) ?? [];
     const [first] = calls;
+    const gapMs = gapRatio * Math.min(call.timeoutMs, TIMEOUT_MS);
     const laterMs = first && call.deadline - first.deadline || 0;
     const fits = first !== undefined && length <= MAX_SHARED_BYTES &&
       calls.length < maxCalls &&
-      Math.abs(laterMs) <= MAX_GAP_MS;
+      laterMs >= -MAX_GAP_MS && laterMs <= Math.max(MAX_GAP_MS, gapMs);
     if (fits) calls.push(call);
     else {
       requests.push([call]);

@@ -143,6 +143,7 @@ async function enqueue(
       headers,
       consistency,
       deadline,
+      timeoutMs,
       signal,
       hasOnlySignal: signal !== undefined && statedMs === undefined,
       shareKey: isCommand

@@ -62,6 +62,7 @@ export class CommandRequest extends SharedRequest {
   #anchor: SessionAnchor | undefined;
   /** Why each command has failed in an attempt, by the error of that attempt. */
   readonly #failures = new Map<unknown, Map<number, Failure>>();
+  readonly #refusals = new Map<number, RaftError>();
   /** Number of attempts that might have run a command. */
   #sentCount = 0;
   #sentAt = 0;
@@ -205,8 +206,13 @@ export class CommandRequest extends SharedRequest {
       if (outcome === null) continue;
       if (!("isFinal" in outcome)) {
         if (this.#anchor) this.take(at).resolve(outcome);
-      } else if (outcome.isFinal) this.take(at).reject(outcome.error);
-      else {
+      } else if (outcome.isFinal) {
+        // An overtaken command fails with the error that has cost it its turn.
+        const isOvertaken = outcome.error.code === "timeout";
+        this.take(at).reject(
+          isOvertaken && this.#refusals.get(at) || outcome.error,
+        );
+      } else {
         const error = this.#checkOutcome(at, outcome.error);
         // Once its number is used up, only a lost result or an HTTP status is worth a retry.
         const { thrownCount = 0 } = this.calls[at] ?? {};
@@ -214,6 +220,7 @@ export class CommandRequest extends SharedRequest {
           (thrownCount > 1 || thrownCount === 0 && this.#sentCount === 1);
         if (error.retryable && !isSkipped) {
           failures.set(at, { ...outcome, error });
+          this.#refusals.set(at, copyError(error, { outcome: "unknown" }));
         } else rejectCommand(this.take(at), error);
       }
     }

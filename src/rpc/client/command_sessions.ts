@@ -99,6 +99,8 @@ class CommandSession {
   #abandoned = 0;
   /** The limit on requests in flight. As in TCP, it halves when one is handed back. */
   #window = MAX_IN_FLIGHT;
+  /** The requests that were in flight at this send do not halve it again. */
+  #halvedAfter = 0;
 
   constructor(context: SessionContext, onIdle: (isInDoubt: boolean) => void) {
     this.#context = context;
@@ -182,15 +184,19 @@ class CommandSession {
   async #send(entry: QueueEntry): Promise<void> {
     const request = entry.request ??= this.#createRequest(entry);
     entry.isInFlight = true;
-    entry.sentAs = ++this.#sendCount;
+    const sentAs = entry.sentAs = ++this.#sendCount;
     const running = this.#context.run(request);
     this.#findNext()?.wake();
     await running;
     entry.isInFlight = false;
-    const isHandedBack = request.openCalls.length > 0;
-    this.#window = isHandedBack
-      ? Math.ceil(Math.min(this.#window, this.#entries.length) / 2)
-      : Math.min(this.#window + 1, MAX_IN_FLIGHT);
+    if (request.openCalls.length === 0) {
+      this.#window = Math.min(this.#window + 1, MAX_IN_FLIGHT);
+    } else if (sentAs > this.#halvedAfter) {
+      this.#window = Math.ceil(
+        Math.min(this.#window, this.#entries.length) / 2,
+      );
+      this.#halvedAfter = this.#sendCount;
+    }
   }
 
   #createRequest(entry: QueueEntry): CommandRequest {

@@ -40,6 +40,7 @@ import {
 } from "./http.ts";
 
 export interface RemoteCall extends EncodedCall, Wait {
+  readonly timeoutMs: number;
   readonly headers: HeaderRecord;
   readonly consistency: ReadOptions["consistency"];
   /** Equal for commands with the same headers. Queries also need the same options. */

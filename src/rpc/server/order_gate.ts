@@ -31,8 +31,8 @@ export interface GateTicket {
 }
 
 /**
- * How long a request waits for a predecessor that this member has not seen, unless
- * its session advances. It occupies a connection, which that predecessor may need.
+ * How long a request waits for a predecessor that this member has not seen. It occupies
+ * a connection, which the retry of that predecessor may need.
  */
 const MAX_HOLD_MS = 100;
 const POLL_MS = 2;
@@ -95,15 +95,12 @@ export class OrderGate {
     endsAt: number,
   ): Promise<void> {
     const clock = this.#clock;
-    for (let [seen, until] = [-1, 0];; await sleep(POLL_MS, { clock })) {
-      const [newest, now] = [member.findNewest(place), clock.now()];
-      if (newest > seen) [seen, until] = [newest, now + MAX_HOLD_MS];
-      if (newest >= place.after || now >= Math.min(until, endsAt)) return;
+    const until = Math.min(clock.now() + MAX_HOLD_MS, endsAt);
+    while (member.findNewest(place) < place.after && clock.now() < until) {
       const passing = this.#passing.get(place.client + place.after);
-      if (passing === undefined) continue;
-      return await within(passing, Math.ceil(endsAt - now), { clock }).catch(
-        noop,
-      );
+      const ms = Math.ceil(endsAt - clock.now());
+      if (passing) return await within(passing, ms, { clock }).catch(noop);
+      await sleep(POLL_MS, { clock });
     }
   }
 }

@@ -259,8 +259,11 @@ export class RpcServer {
   ): Promise<ResponseBody> {
     const { calls } = await target.open();
     const from = admissions.findIndex(isAdmitted);
-    // A command that is still undecided keeps its number, and so do the later ones.
-    const to = undecidedAt ?? admissions.length;
+    // An undecided command keeps its number, and so does one that no other overtakes.
+    const to = undecidedAt ??
+      admissions.findLastIndex((call) =>
+          isAdmitted(call) || !call?.error?.hasThrown
+        ) + 1;
     const session = ticket &&
       { from, to, place: await ticket.wait(calls, from, to) };
     return await this.#host.budget.run(() => {
