@@ -23,7 +23,11 @@ import {
 import type { WaitOptions } from "../../host/options.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
 import { toBase64 } from "../../util/bytes.ts";
-import { describeError, describeOutcome, type Fields } from "./bodies.ts";
+import {
+  describeError,
+  describeOutcome,
+  type ParsedRequest,
+} from "./bodies.ts";
 import { type RpcOperation, runCall, toRemoteError } from "./calls.ts";
 import { type ResponseBody, type Result, TIMEOUT_MS } from "../protocol.ts";
 
@@ -34,7 +38,7 @@ type AdmittedCall = NamedCall & { readonly caller: string };
  */
 export type CallDecision = AdmittedCall | Result | null;
 
-type ReadMode = Pick<Fields, "consistency"> & { wantsCbor: boolean };
+type ReadMode = Pick<ParsedRequest, "consistency"> & { wantsCbor: boolean };
 /** Settles with the result of a call, or with `null` to hand it back. */
 type PendingResult = Promise<Result | null> | null;
 /** Runs an operation. The caller picks the `T` that the operation returns. */
@@ -116,7 +120,8 @@ export class AdmittedCalls {
   /** Proposes the commands before it first yields. */
   async run(
     admissions: readonly CallDecision[],
-    { consistency, hints, once, order, timeoutMs = Infinity, type }: Fields,
+    { consistency, hints, once, order, timeoutMs = Infinity, type }:
+      ParsedRequest,
     { session, wantsCbor }: RunOptions,
   ): Promise<ResponseBody> {
     const { core, runner } = this.#access;

@@ -35,7 +35,7 @@ import {
 } from "../protocol.ts";
 
 /** The body of a request. Inputs are still encoded, see {@linkcode reviveInput}. */
-export interface Fields extends RequestBody<unknown> {
+export interface ParsedRequest extends RequestBody<unknown> {
   /** True if the body was a single call. The response is then a single result. */
   readonly isSingle?: true;
   /** True if the body was CBOR. Its sender also reads `toTypedJson`. */
@@ -105,7 +105,10 @@ const SHARED = z.discriminatedUnion("type", [
   }),
 ]);
 
-function listOf<Shape extends typeof CALL>(type: Fields["type"], shape: Shape) {
+function listOf<Shape extends typeof CALL>(
+  type: ParsedRequest["type"],
+  shape: Shape,
+) {
   const calls = z.array(z.nullable(z.strictObject(shape)))
     .check(z.minLength(1), z.maxLength(MAX_SHARED_CALLS));
   return { type: z.literal(type), calls };
@@ -165,11 +168,11 @@ export function checkContentType({ headers }: Request): void {
  * @param isQuery Decides whether a single call is a query or a command.
  * @throws {RaftError} If the body is too large or malformed.
  */
-export function parseFields(
+export function parseRequest(
   request: Request,
   body: string | Uint8Array,
   isQuery: (name: string) => boolean,
-): Fields {
+): ParsedRequest {
   readQuery(request, []);
   const json = typeof body === "string"
     ? parseJson(body)
@@ -202,7 +205,7 @@ function hasCborInput(call: SentCall<unknown> | null): boolean {
   return call?.input === undefined || isInstance(call.input, Uint8Array);
 }
 
-function parseSingle(json: unknown, type: keyof typeof SINGLE): Fields {
+function parseSingle(json: unknown, type: keyof typeof SINGLE): ParsedRequest {
   const { idempotencyKey, input, name, ...options } = parse<SentCall<unknown>>(
     SINGLE[type],
     json,
@@ -211,8 +214,8 @@ function parseSingle(json: unknown, type: keyof typeof SINGLE): Fields {
   return { ...options, type, calls, isSingle: true };
 }
 
-function parseShared(json: unknown, body: string | Uint8Array): Fields {
-  const fields = parse<Fields>(SHARED, json);
+function parseShared(json: unknown, body: string | Uint8Array): ParsedRequest {
+  const fields = parse<ParsedRequest>(SHARED, json);
   if (fields.calls.every((call) => call === null)) {
     throw invalid("it contains no call");
   }

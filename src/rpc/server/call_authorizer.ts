@@ -26,8 +26,8 @@ import { type CallDecision, digestJson, isAdmitted } from "./admitted_calls.ts";
 import {
   describeError,
   ENVELOPE_LENGTH,
-  type Fields,
   invalid,
+  type ParsedRequest,
   reviveInput,
 } from "./bodies.ts";
 import { AuthorizeProgress, PendingDecisions } from "./pending_decisions.ts";
@@ -112,7 +112,7 @@ interface RoutedRequest {
   readonly target: RpcTarget;
 }
 
-type WatchFields = Partial<Omit<Fields, "type">> & { type: "watch" };
+type WatchRequest = Partial<Omit<ParsedRequest, "type">> & { type: "watch" };
 
 export const WATCH = "$watch";
 
@@ -153,7 +153,7 @@ export class CallAuthorizer {
    */
   async admitAll(
     routed: RoutedRequest,
-    fields: Fields,
+    fields: ParsedRequest,
     length: number,
     thrown: unknown[],
   ): Promise<PendingDecisions> {
@@ -239,7 +239,7 @@ export class CallAuthorizer {
   /** Returns the identity of the caller. */
   async #admit(
     { request, target: { group } }: RoutedRequest,
-    { isSingle, type: asked }: Fields | WatchFields,
+    { isSingle, type: asked }: ParsedRequest | WatchRequest,
     { input: sent, name }: SentCall<unknown>,
   ): Promise<string> {
     const type = asked === "live" ? "query" : asked;
@@ -290,7 +290,7 @@ export class CallAuthorizer {
 
 /** `prepare` runs no command, so it is enough that its first one is admitted. */
 async function startAll(
-  { calls, once }: Fields,
+  { calls, once }: ParsedRequest,
   pending: PendingDecisions,
   enqueue: (
     at: number,
@@ -310,7 +310,7 @@ async function startAll(
 function describeRefusal(
   error: RaftError,
   { request }: RoutedRequest,
-  { once, type }: Fields,
+  { once, type }: ParsedRequest,
   isAnswer: boolean,
 ): Result {
   if (type !== "command") return describeError(error);

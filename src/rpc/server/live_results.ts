@@ -13,7 +13,7 @@ import {
   describeError,
   describeOutcome,
   encodeBody,
-  type Fields,
+  type ParsedRequest,
 } from "./bodies.ts";
 import { toRemoteError } from "./calls.ts";
 import { formatEvent } from "./event_cache.ts";
@@ -30,7 +30,7 @@ export const READER_QUERIES = 10;
 export const READER_LENGTH = 4_000;
 const PING = "event: ping\ndata: null\n\n";
 
-interface LiveRequest extends Fields {
+interface LiveRequest extends ParsedRequest {
   readonly first: DecidedCalls;
   /** The queries that join the stream later. */
   readonly pending: PendingDecisions;

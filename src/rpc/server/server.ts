@@ -23,8 +23,8 @@ import {
   checkContentType,
   describeError,
   encodeBody,
-  type Fields,
-  parseFields,
+  type ParsedRequest,
+  parseRequest,
   respond,
   respondToError,
   respondWithEvents,
@@ -68,9 +68,9 @@ const NAMED_OPTIONS = z.extend(OPTIONS, {
 /** The limit for all partly uploaded bodies together, unless two need more. */
 export const MAX_UPLOAD_BYTES = 32 << 20;
 
-interface ParsedRequest {
+interface RequestState {
   readonly target: RpcTarget;
-  readonly fields: Fields;
+  readonly fields: ParsedRequest;
   /** Present for commands with an order. */
   readonly ticket: GateTicket | undefined;
 }
@@ -153,7 +153,7 @@ export class RpcServer {
       const isQuery = (name: string) =>
         this.exposed.get(name)?.type === "query";
       const fields = await this.runBeforeAuthorization(() =>
-        parseFields(request, sent, isQuery)
+        parseRequest(request, sent, isQuery)
       );
       ticket = this.#gate.enter(fields);
       const parsed = { target, fields, ticket };
@@ -238,7 +238,7 @@ export class RpcServer {
    * memory.
    */
   async *#serveInParts(
-    request: ParsedRequest,
+    request: RequestState,
     first: DecidedCalls,
     pending: PendingDecisions,
   ): AsyncGenerator<Uint8Array, void> {
@@ -253,7 +253,7 @@ export class RpcServer {
 
   /** Runs admitted calls, after those that must precede them. */
   async #run(
-    { fields, target, ticket }: ParsedRequest,
+    { fields, target, ticket }: RequestState,
     { admissions, undecidedAt }: DecidedCalls,
     wantsCbor = false,
   ): Promise<ResponseBody> {
@@ -274,7 +274,7 @@ export class RpcServer {
   }
 
   async #servePart(
-    request: ParsedRequest,
+    request: RequestState,
     decided: DecidedCalls,
   ): Promise<Iterable<Uint8Array> | AsyncIterable<Uint8Array>> {
     const { admissions, positions } = decided;
@@ -355,7 +355,7 @@ function resolveHost(source: object, options: RpcOptions) {
  * several calls, the status is 200 whatever their results are.
  */
 function shapeResponse(
-  { isSingle, type }: Fields,
+  { isSingle, type }: ParsedRequest,
   body: ResponseBody,
 ): { status: number; body: ResponseBody } {
   const { isLeader, results = [] } = body;
