@@ -31,6 +31,13 @@ import {
   toSession,
 } from "./held_request.ts";
 
+interface NextBatch {
+  readonly data: Uint8Array;
+  /** Includes the calls that only use up their numbers. */
+  readonly callCount: number;
+  readonly accepted: readonly HeldCall[];
+}
+
 export class SessionPipeline<R> {
   /** By the number of their first call. Copies of a request may overlap. */
   readonly requests: HeldRequest[] = [];
@@ -99,10 +106,10 @@ export class SessionPipeline<R> {
     }
   }
 
-  /** Proposes the next calls of a request that have one owner and fit in an entry. */
-  #propose(request: HeldRequest): void {
+  /** Encodes the next calls of a request that have one owner and fit in an entry. */
+  #encodeNext(request: HeldRequest): NextBatch {
     const context = this.#context;
-    const { calls, place, unsentAt: at, wait } = request;
+    const { calls, place, unsentAt: at } = request;
     const { owner = 0 } = calls.slice(at).find((call) => call) ?? {};
     const encoded: Uint8Array[] = [];
     const accepted: HeldCall[] = [];
@@ -119,11 +126,18 @@ export class SessionPipeline<R> {
         encodeNumbered({ after, owner }, encoded),
         toSession(place, at),
       );
+    return { accepted, callCount: encoded.length, data };
+  }
+
+  #propose(request: HeldRequest): void {
+    const context = this.#context;
+    const { place, unsentAt: at, wait } = request;
+    const { accepted, callCount, data } = this.#encodeNext(request);
     const { promise, reject, resolve } = Promise.withResolvers<Committed<R>>();
     const batch = new Proposal<R>(data, wait, resolve, reject);
     /** Returns true if this is news, and the batch was cut. */
     const learn = (ranCount: number) => {
-      const isShort = this.#unknown.delete(batch) && ranCount < encoded.length;
+      const isShort = this.#unknown.delete(batch) && ranCount < callCount;
       this.#isBroken ||= isShort;
       if (isShort && ranCount > 0) request.unsentAt = at + ranCount;
       return isShort && ranCount > 0;
@@ -175,7 +189,7 @@ export class SessionPipeline<R> {
       request.batchCount--;
       this.advance();
     });
-    request.unsentAt += encoded.length;
+    request.unsentAt += callCount;
     request.batchCount++;
     this.#unknown.add(batch);
     this.#proposals.addBatch(batch, accepted);

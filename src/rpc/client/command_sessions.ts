@@ -52,7 +52,7 @@ const MAX_IN_FLIGHT_BYTES = 4 << 20;
 const MAX_LEAD = 500;
 /** A request ends within this time after its deadline, unless a Worker has dropped it. */
 const GRACE_MS = 1_000;
-const MAX_IDLE_SESSIONS = 10_000;
+export const MAX_IDLE_SESSIONS = 10_000;
 
 /**
  * The sessions of a client. One ends when the group has run its last number, so

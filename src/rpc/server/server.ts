@@ -18,7 +18,7 @@ import {
 import type { AnyGroup } from "../../host/raft_group.ts";
 import { checkCopy } from "../../util/copies.ts";
 import { joinBytes } from "../../util/bytes.ts";
-import { isAdmitted } from "./admitted_calls.ts";
+import { type CallDecision, isAdmitted } from "./admitted_calls.ts";
 import {
   checkContentType,
   describeError,
@@ -259,11 +259,8 @@ export class RpcServer {
   ): Promise<ResponseBody> {
     const { calls } = await target.open();
     const from = admissions.findIndex(isAdmitted);
-    // An undecided command keeps its number, and so does one that no other overtakes.
-    const to = undecidedAt ??
-      admissions.findLastIndex((call) =>
-          isAdmitted(call) || !call?.error?.hasThrown
-        ) + 1;
+    // The last commands keep their numbers if `authorize` is undecided, or has thrown.
+    const to = undecidedAt ?? admissions.findLastIndex(usesNumber) + 1;
     const session = ticket &&
       { from, to, place: await ticket.wait(calls, from, to) };
     return await this.#host.budget.run(() => {
@@ -302,6 +299,10 @@ export class RpcServer {
       return refuse(admissions.map(() => describeError(error, outcome)));
     }
   }
+}
+
+function usesNumber(call: CallDecision): boolean {
+  return isAdmitted(call) || !call?.error?.hasThrown;
 }
 
 function resolveMember(member: object, options: RpcOptions) {

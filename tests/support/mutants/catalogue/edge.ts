@@ -217,7 +217,7 @@ export const EDGE_BUGS: readonly Mutant[] = [
     what: "a slow authorize holds up the other calls of its request",
     tests: ["tests/integration/rpc/slow_authorize_test.ts"],
     patches: [{
-      find: `this.calls.some((call) => call && !call.hasThrown)`,
+      find: `this.calls.some((call) => call && call.thrownCount === 0)`,
       replace: `false`,
     }],
   },

@@ -66,8 +66,8 @@ const BUGS: readonly Bug[] = [
       "a part of a request uses up the numbers of calls that authorize has yet to decide",
     tests: ["tests/integration/rpc/slow_authorize_test.ts"],
     patches: [{
-      find: `undecidedAt ?? admissions.length`,
-      replace: `admissions.length`,
+      find: `undecidedAt ?? admissions.findLastIndex`,
+      replace: `admissions.findLastIndex`,
     }],
   },
   {
