@@ -84,6 +84,10 @@ export class RemoteSessions<R> {
       // The calls ahead will make room, so the client resends these after them.
       if (!hasRoom && isQueued) held.length = request.outcomes.length = at;
     }
+    // The client may have given up on those, and would then resend at once.
+    if (held.length === 0) {
+      await this.#pipelines.get(client)?.requests[0]?.ended.promise;
+    }
     if (!isQueued || held.length === 0) {
       return held.map((call, at) => request.outcomes[at] ?? call?.refusal);
     }

@@ -31,6 +31,9 @@ import {
   toSession,
 } from "./held_request.ts";
 
+/** A request's response must take the results of all its batches in flight. */
+const MAX_REQUEST_BATCHES = 16;
+
 interface NextBatch {
   readonly data: Uint8Array;
   /** Includes the calls that only use up their numbers. */
@@ -73,6 +76,7 @@ export class SessionPipeline<R> {
       while (request.unsentAt < request.calls.length) {
         if (request.error || request.isFull) return;
         if (this.#unknown.size >= this.#window) return;
+        if (request.batchCount >= MAX_REQUEST_BATCHES) return;
         this.#propose(request);
       }
     }
