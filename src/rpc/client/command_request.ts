@@ -216,8 +216,10 @@ export class CommandRequest extends SharedRequest {
         const error = this.#checkOutcome(at, outcome.error);
         // Once its number is used up, only a lost result or an HTTP status is worth a retry.
         const { thrownCount = 0 } = this.calls[at] ?? {};
+        const isShed = error.code === "overloaded" && thrownCount === 0 &&
+          this.#sentCount === 1;
         const isSkipped = first + at <= progress.newest &&
-          (thrownCount > 1 || thrownCount === 0 && this.#sentCount === 1);
+          (isShed || thrownCount > 1);
         if (error.retryable && !isSkipped) {
           failures.set(at, { ...outcome, error });
           this.#refusals.set(at, copyError(error, { outcome: "unknown" }));
