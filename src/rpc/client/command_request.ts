@@ -216,10 +216,10 @@ export class CommandRequest extends SharedRequest {
         const error = this.#checkOutcome(at, outcome.error);
         // Once its number is used up, only a lost result or an HTTP status is worth a retry.
         const { thrownCount = 0 } = this.calls[at] ?? {};
-        const isShed = error.code === "overloaded" && thrownCount === 0 &&
-          this.#sentCount === 1;
+        const isRefused = this.#sentCount === 1 && thrownCount === 0 &&
+          (error.code === "overloaded" || error.code === "unknownCommand");
         const isSkipped = first + at <= progress.newest &&
-          (isShed || thrownCount > 1);
+          (isRefused || thrownCount > 1);
         if (error.retryable && !isSkipped) {
           failures.set(at, { ...outcome, error });
           this.#refusals.set(at, copyError(error, { outcome: "unknown" }));
