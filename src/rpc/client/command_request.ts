@@ -207,7 +207,7 @@ export class CommandRequest extends SharedRequest {
       if (!("isFinal" in outcome)) {
         if (this.#anchor) this.take(at).resolve(outcome);
       } else if (outcome.isFinal) {
-        // An overtaken command fails with the error that has cost it its turn.
+        // An overtaken command fails with the error of its earlier attempt.
         const isOvertaken = outcome.error.code === "timeout";
         this.take(at).reject(
           isOvertaken && this.#refusals.get(at) || outcome.error,

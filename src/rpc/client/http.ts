@@ -48,7 +48,7 @@ export interface ConnectOptions {
    * Sends the requests, for example with cookies or through a service binding.
    * It might add another user's credentials to each one, so calls then never
    * share a request. On Deno over HTTP/2, more than 80 live queries and feeds
-   * then take turns. Only the default replaces a connection that falls silent.
+   * then share their slots. Only the default `fetch` replaces a silent connection.
    *
    * @default {the global fetch}
    */

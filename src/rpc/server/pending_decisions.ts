@@ -206,7 +206,7 @@ export class PendingDecisions {
   /** Gives all undecided calls the same decision. */
   decideRest(admission: CallDecision): void {
     [this.#undecidedAt] = this.#undecided;
-    // The calls that wait for an undecided one share its fate.
+    // Commands behind an undecided one must not overtake it, so they fail too.
     for (const at of this.#decided.keys()) {
       if (at > this.#readyEnd) this.#decided.set(at, admission);
     }

@@ -95,7 +95,7 @@ describe("A client whose log a restore has replaced (H147)", () => {
     assertEquals(outcomes, { 1: "ok", 2: "ok" });
   });
 
-  it("keeps a session open for a late copy in the new log", async () => {
+  it("keeps a session open while a delayed duplicate could run in the new log", async () => {
     const { abortFirst, call, find, handBack } = await start(2);
     const second = find(2);
     await handBack(1, 0);

@@ -45,7 +45,7 @@ it("a numbered batch runs only after its predecessor (H147)", () => {
   assertEquals(execute(second, first, second), [1, 2]);
 });
 
-it("a numbered batch runs neither twice nor after a later one (H147)", () => {
+it("a numbered batch runs at most once, and never after a later one (H147)", () => {
   const [first, second] = [{ number: 1, after: 0 }, { number: 2, after: 0 }];
   assertEquals(execute(second, first, second), [2]);
 });
