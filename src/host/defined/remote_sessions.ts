@@ -8,6 +8,7 @@ import { isOmitted } from "../../codec/batch.ts";
 import { digestValue } from "../../codec/value_hash.ts";
 import { isRaftError, type RaftError } from "../../contracts/errors.ts";
 import { noop } from "../../util/tasks.ts";
+import { within } from "../../util/timers.ts";
 import { PendingCalls } from "../calls/pending_call.ts";
 import type { MemberContext } from "../context/context.ts";
 import type { AppendListener, ProposalWait } from "../writes/proposal.ts";
@@ -85,8 +86,11 @@ export class RemoteSessions<R> {
       if (!hasRoom && isQueued) held.length = request.outcomes.length = at;
     }
     // The client may have given up on those, and would then resend at once.
-    if (held.length === 0) {
-      await this.#pipelines.get(client)?.requests[0]?.ended.promise;
+    const ahead = this.#pipelines.get(client)?.requests[0];
+    if (held.length === 0 && ahead) {
+      const { clock } = this.#context;
+      const ms = Math.max(0, Math.ceil(wait.deadline - clock.now()));
+      await within(ahead.ended.promise, ms, { clock }).catch(noop);
     }
     if (!isQueued || held.length === 0) {
       return held.map((call, at) => request.outcomes[at] ?? call?.refusal);
