@@ -28,12 +28,13 @@ const UNITS = {
   "MiB 10 s later": " MiB",
 };
 
-const against = (table: string, peer: string) =>
-(
-  work: string,
-  balsa: readonly string[],
-  more?: Partial<Comparison>,
-): Comparison => ({ work, table, balsa, peer, ...more });
+const against =
+  (table: string, peer: string) =>
+  (
+    work: string,
+    balsa: readonly string[],
+    more?: Partial<Comparison>,
+  ): Comparison => ({ work, table, balsa, peer, ...more });
 
 const postgres = against("Postgres", "Postgres");
 const library = against("Library", "hashicorp/raft");

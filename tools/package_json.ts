@@ -38,7 +38,7 @@ export function commonFields(): object {
     keywords: ["raft", "consensus", "replication", "distributed-systems"],
     license: manifest.license,
     type: "module",
-    engines: { bun: ">=1.5.0", node: ">=26.1.0" },
+    engines: { bun: ">=1.5.0", node: ">=26.6.0" },
     dependencies,
     // Share the application's Hono.
     peerDependencies: { hono: `^${OLDEST_HONO} || ${hono}` },
@@ -66,7 +66,7 @@ function generate(): string {
     // With `sideEffects: false` here, a bundle of tests would lose them all.
     ...commonFields(),
     scripts: {
-      prepare: "npx -y deno@2.9.6 run -A --no-config tools/prepare.js",
+      prepare: "npx -y deno@2.9.11 run -A --no-config tools/prepare.js",
     },
     bin: { balsa: "tools/balsa.js" },
     files: [COMPILED, ...manifest.publish.include],

@@ -66,7 +66,7 @@ export function bundle(...args: readonly string[]): void {
   const words = ["bundle", "--quiet", "--platform=deno", ...config, ...args];
   if ("Deno" in globalThis) run(process.execPath, words);
   else if (spawnSync("deno", ["--version"]).status === 0) run("deno", words);
-  else run("npx", ["-y", "deno@2.9.6", ...words]);
+  else run("npx", ["-y", "deno@2.9.11", ...words]);
 }
 
 /**

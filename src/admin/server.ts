@@ -74,11 +74,11 @@ export function prepareServer(
     // service.
     const names = hostNames ?? (await isExposed(listen, lookup) ? ["*"] : []);
     const file = needsToken ? await generateToken(host, directory) : undefined;
-    const app = createApp(host, {
-      ...settings,
-      token: token ?? file?.token,
-      hostNames: [name, ...names],
-    }, { isStandalone: true });
+    const app = createApp(
+      host,
+      { ...settings, token: token ?? file?.token, hostNames: [name, ...names] },
+      { isStandalone: true },
+    );
     const connections = new Connections({
       maxConnections: MAX_CONNECTIONS,
     });

@@ -19,8 +19,8 @@ export const CREDENTIAL_FILES = {
     cleanValue(SECRETS, text?.trim(), "it"),
   certificates: (text?: string): string => pemOf(parseCertificates(text, "it")),
   pair: (cert?: string, key?: string): ReturnType<typeof cleanPair> =>
-    cleanPair({ cert, key }, {
-      cert: "the certificate file",
-      key: "the key file",
-    }),
+    cleanPair(
+      { cert, key },
+      { cert: "the certificate file", key: "the key file" },
+    ),
 };

@@ -113,9 +113,11 @@ function revive(json: unknown, depth: number, limits: Limits): unknown {
     } else if (!TAG.test(key)) value[checkKey(key)] = content;
     else if (key.startsWith("$$")) value[key.slice(1)] = content;
     else if (entries.length === 1) return parseTag(key, content, limits);
-    else {throw new TypeError(
+    else {
+      throw new TypeError(
         `The tag ${key} must be the only key of its object`,
-      );}
+      );
+    }
   }
   return value;
 }

@@ -105,10 +105,11 @@ export async function checkRelease(
             names.get(group) ?? group,
             names.size > 0,
           );
-          await checkGroup(newMachine(), { chunks, manifest }, {
-            maxEntryBytes,
-            name,
-          });
+          await checkGroup(
+            newMachine(),
+            { chunks, manifest },
+            { maxEntryBytes, name },
+          );
         } catch (error) {
           if (!isRaftError(error)) throw error;
           failures.set(label, error);

@@ -68,8 +68,8 @@ function problem(
   message: string,
   headers: Readonly<Record<string, string>> = {},
 ): Response {
-  return Response.json({ error: { code: "http", message } }, {
-    status,
-    headers,
-  });
+  return Response.json(
+    { error: { code: "http", message } },
+    { status, headers },
+  );
 }

@@ -137,22 +137,27 @@ export class PeerLink {
       idleMs,
       maxQueueBytes: Math.min(maxQueueBytes, CONTROL_QUEUE_BYTES),
     };
-    return new OutboundConnection(this.#address, { ...this.#context, config }, {
-      onState: ({ type }) => {
-        this.#controlFailures = type === "connected"
-          ? 0
-          : this.#controlFailures + 1;
-        this.#data?.holdData(false);
+    return new OutboundConnection(
+      this.#address,
+      { ...this.#context, config },
+      {
+        onState: ({ type }) => {
+          this.#controlFailures = type === "connected"
+            ? 0
+            : this.#controlFailures + 1;
+          this.#data?.holdData(false);
+        },
+        // Stay open while data is in transit, so that the heartbeats of a group
+        // that wakes are not queued behind that data.
+        isNeeded: () =>
+          this.#data?.isConnected === true && !this.#data.isDrained,
+        onEnd: () => {
+          this.#control = undefined;
+          this.#dataBytes = this.#controlFailures = 0;
+          if (this.#data === undefined) this.#events.onEnd();
+          else this.#data.holdData(false);
+        },
       },
-      // Stay open while data is in transit, so that the heartbeats of a group
-      // that wakes are not queued behind that data.
-      isNeeded: () => this.#data?.isConnected === true && !this.#data.isDrained,
-      onEnd: () => {
-        this.#control = undefined;
-        this.#dataBytes = this.#controlFailures = 0;
-        if (this.#data === undefined) this.#events.onEnd();
-        else this.#data.holdData(false);
-      },
-    });
+    );
   }
 }

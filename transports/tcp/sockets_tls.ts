@@ -16,11 +16,10 @@ export function tlsSockets(
 ): SocketFactory {
   return {
     dial: (address, signal, isUnnamed) =>
-      dialTls({ ...parseAddress(address), isUnnamed }, {
-        tls,
-        signal,
-        open: toChannel,
-      }),
+      dialTls(
+        { ...parseAddress(address), isUnnamed },
+        { tls, signal, open: toChannel },
+      ),
     listen: (address, { accept, refused }) =>
       listenTls(parseAddress(address), {
         ...limits,

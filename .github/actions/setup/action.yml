@@ -10,7 +10,7 @@ runs:
   steps:
     - uses: denoland/setup-deno@667a34cdef165d8d2b2e98dde39547c9daac7282 # v2.0.4
       with:
-        deno-version: ${{ inputs.deno || '2.9.6' }}
+        deno-version: ${{ inputs.deno || '2.9.11' }}
     - uses: actions/setup-node@249970729cb0ef3589644e2896645e5dc5ba9c38 # v6.5.0
       with:
         node-version: ${{ inputs.node || '26' }}

@@ -338,12 +338,15 @@ class Lines {
   constructor(held: ClientBudgets["held"], disconnect: () => void) {
     this.#held = held;
     this.#disconnect = disconnect;
-    this.body = new ReadableStream({
-      start: (controller) => void (this.#controller = controller),
-      // The server asks for more only when it has sent all earlier lines.
-      pull: () => this.#release(),
-      cancel: () => this.#controller = undefined,
-    }, { highWaterMark: 0 });
+    this.body = new ReadableStream(
+      {
+        start: (controller) => void (this.#controller = controller),
+        // The server asks for more only when it has sent all earlier lines.
+        pull: () => this.#release(),
+        cancel: () => this.#controller = undefined,
+      },
+      { highWaterMark: 0 },
+    );
   }
 
   /** Resolves when the line is sent or the body has ended. */

@@ -57,10 +57,11 @@ function MemberDetails({ player }: { player: Player }) {
         S{id} <span class="hint">{roleName(member)}</span>
       </h2>
       <Fields
-        fields={[["term", term], ["voted for", vote ? `S${vote}` : "nobody"], [
-          "commit index",
-          commitIndex,
-        ]]}
+        fields={[
+          ["term", term],
+          ["voted for", vote ? `S${vote}` : "nobody"],
+          ["commit index", commitIndex],
+        ]}
       />
       <div class="row">
         <button

@@ -59,9 +59,10 @@ export function Narration({ player }: { player: Player }): JSX.Element {
           type="button"
           class="primary"
           disabled={!next}
-          onClick={() => isPlaying && next
-            ? player.seek(next.time)
-            : player.set({ isPlaying: true })}
+          onClick={() =>
+            isPlaying && next
+              ? player.seek(next.time)
+              : player.set({ isPlaying: true })}
         >
           {isPlaying ? "Skip" : "Next"}
         </button>

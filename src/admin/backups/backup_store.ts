@@ -52,17 +52,20 @@ export async function upload(
   const chunks = backup.chunks();
   let isComplete = false;
   let isOver = false;
-  const stream = new ReadableStream<Uint8Array>({
-    async pull(controller) {
-      const { done, value } = await chunks.next();
-      // The store must not mistake a truncated backup for a complete one.
-      if (isOver || signal.aborted) throw new Error("The backup was aborted");
-      // Copy the chunk, because the machine may reuse its buffer.
-      if (done !== true) return controller.enqueue(new Uint8Array(value));
-      isComplete = true;
-      controller.close();
+  const stream = new ReadableStream<Uint8Array>(
+    {
+      async pull(controller) {
+        const { done, value } = await chunks.next();
+        // The store must not mistake a truncated backup for a complete one.
+        if (isOver || signal.aborted) throw new Error("The backup was aborted");
+        // Copy the chunk, because the machine may reuse its buffer.
+        if (done !== true) return controller.enqueue(new Uint8Array(value));
+        isComplete = true;
+        controller.close();
+      },
     },
-  }, { highWaterMark: 0 });
+    { highWaterMark: 0 },
+  );
   try {
     signal.throwIfAborted();
     const writing = Promise.resolve(store.write(name, stream, signal));

@@ -91,35 +91,38 @@ export class Backups {
       const reason = `the client read nothing for ${this.#stallMs} ms`;
       timer = setTimeout(() => abort(reason), this.#stallMs);
     };
-    return new ReadableStream({
-      start: (controller) => {
-        abort = (reason) => {
-          end();
-          controller.error(
-            new Error(`Cannot continue the backup: ${reason}`),
-          );
-        };
-        this.#running.add(abort);
-        watch();
-      },
-      async pull(controller) {
-        if (!isAllowed()) return abort("the token is no longer valid");
-        clearTimeout(timer);
-        try {
-          const { done, value } = await bytes.next();
-          if (done !== true) {
-            // First, because `Deno.serve` may cancel the stream during `enqueue`.
-            watch();
-            return controller.enqueue(new Uint8Array(value));
+    return new ReadableStream(
+      {
+        start: (controller) => {
+          abort = (reason) => {
+            end();
+            controller.error(
+              new Error(`Cannot continue the backup: ${reason}`),
+            );
+          };
+          this.#running.add(abort);
+          watch();
+        },
+        async pull(controller) {
+          if (!isAllowed()) return abort("the token is no longer valid");
+          clearTimeout(timer);
+          try {
+            const { done, value } = await bytes.next();
+            if (done !== true) {
+              // First, because `Deno.serve` may cancel the stream during `enqueue`.
+              watch();
+              return controller.enqueue(new Uint8Array(value));
+            }
+            controller.close();
+            end();
+          } catch (error) {
+            end();
+            throw error;
           }
-          controller.close();
-          end();
-        } catch (error) {
-          end();
-          throw error;
-        }
+        },
+        cancel: end,
       },
-      cancel: end,
-    }, { highWaterMark: 0 });
+      { highWaterMark: 0 },
+    );
   }
 }

@@ -22,9 +22,10 @@ export function registerMembers(context: MemberContext): void {
   // If another change is in progress, the next tick retries. `force` is safe
   // even if every member moved, because all of them have been heard from at
   // their new addresses.
-  context.core.proposeConfChange({ transition: "simple", steps }, {
-    force: true,
-  });
+  context.core.proposeConfChange(
+    { transition: "simple", steps },
+    { force: true },
+  );
 }
 
 /**

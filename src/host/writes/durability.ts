@@ -56,13 +56,18 @@ export class Durability implements WriteOwner {
     if (ready.hardState !== undefined) this.#unwritten = ready.hardState;
     const written = ready.mustSync;
     if (written) {
-      this.#context.engine.pipeline.add(this, ready.number, {
-        group: this.#context.group,
-        create: this.#bootstrapWrite(ready),
-        hardState: this.#unwritten,
-        snapshot: ready.snapshot,
-        entries: ready.entries,
-      }, { sync: true });
+      this.#context.engine.pipeline.add(
+        this,
+        ready.number,
+        {
+          group: this.#context.group,
+          create: this.#bootstrapWrite(ready),
+          hardState: this.#unwritten,
+          snapshot: ready.snapshot,
+          entries: ready.entries,
+        },
+        { sync: true },
+      );
       this.#unwritten = undefined;
       this.#hasWaited = false;
     }
@@ -90,9 +95,12 @@ export class Durability implements WriteOwner {
   storeConf(conf: AppliedConf): void {
     const { engine: { pipeline }, group } = this.#context;
     if (conf.index <= this.#confIndex) return;
-    pipeline.add(this, this.#lastNumber, { group, entries: [], conf }, {
-      sync: true,
-    });
+    pipeline.add(
+      this,
+      this.#lastNumber,
+      { group, entries: [], conf },
+      { sync: true },
+    );
   }
 
   /** Flushes a commit index that has been unwritten for a whole tick. */
@@ -107,9 +115,12 @@ export class Durability implements WriteOwner {
     const { engine: { pipeline }, group } = this.#context;
     const hardState = this.#unwritten;
     this.#unwritten = undefined;
-    pipeline.add(this, this.#lastNumber, { group, hardState, entries: [] }, {
-      sync: false,
-    });
+    pipeline.add(
+      this,
+      this.#lastNumber,
+      { group, hardState, entries: [] },
+      { sync: false },
+    );
   }
 
   /**

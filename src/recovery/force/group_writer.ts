@@ -138,10 +138,10 @@ function takeoverEntries(
   const bans = banned.filter((id) => !conf.removed.includes(id))
     .flatMap((
       id,
-    ): ConfChangeStep[] => [{ type: "addLearner", id }, {
-      type: "remove",
-      id,
-    }]);
+    ): ConfChangeStep[] => [
+      { type: "addLearner", id },
+      { type: "remove", id },
+    ]);
   if (bans.length > 0) changes.push({ transition: "simple", steps: bans });
   return changes.map((change, i): Entry => ({
     type: "confChange",

@@ -114,9 +114,9 @@ async function listSurvivors(log: Source): Promise<Survivor[]> {
     });
     const lastIndex = stored.lastIndex - (isInDoubt ? 2 : 0);
     const { conf } = newestConf(stored);
-    const lastTerm = termRuns.findLast(({ firstIndex }) =>
-      firstIndex <= lastIndex
-    )?.term ?? prevTerm;
+    const lastTerm =
+      termRuns.findLast(({ firstIndex }) => firstIndex <= lastIndex)?.term ??
+        prevTerm;
     const isWitness = conf.witnesses.includes(id) ||
       conf.removed.includes(id) && await hasEmptySnapshot(log, stored);
     const last = records.findLast((record) => record.group === group)

@@ -132,9 +132,7 @@ export class GroupNames {
   #guessName(group: GroupId): string {
     const entry = [...this.#entries.all.values()].find((one) =>
       group ===
-        (one.stage === "requested"
-          ? ISSUED_ABOVE + one.revision
-          : numberOf(one))
+      (one.stage === "requested" ? ISSUED_ABOVE + one.revision : numberOf(one))
     );
     return entry ? ownerOf(entry) : NUMBER_PREFIX + group;
   }

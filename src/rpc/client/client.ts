@@ -167,11 +167,15 @@ async function enqueue(
 function proxyMethods<Call, Options>(
   send: (call: NamedCall, options?: Options) => unknown,
 ): Methods<Call, Options> {
-  const methods = new Proxy({}, {
-    get: (target, name) =>
-      typeof name === "symbol" || isBuiltInName(name)
-        ? Reflect.get(target, name)
-        : (input: unknown, options?: Options) => send({ name, input }, options),
-  });
+  const methods = new Proxy(
+    {},
+    {
+      get: (target, name) =>
+        typeof name === "symbol" || isBuiltInName(name)
+          ? Reflect.get(target, name)
+          : (input: unknown, options?: Options) =>
+            send({ name, input }, options),
+    },
+  );
   return Object.create(methods);
 }

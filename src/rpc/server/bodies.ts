@@ -336,16 +336,19 @@ export function respondToError(
 export function respondWithEvents(
   chunks: AsyncGenerator<Uint8Array, void>,
 ): Response {
-  const body = new ReadableStream<Uint8Array>({
-    async pull(stream) {
-      const next = await chunks.next();
-      if (next.done) stream.close();
-      else stream.enqueue(next.value);
+  const body = new ReadableStream<Uint8Array>(
+    {
+      async pull(stream) {
+        const next = await chunks.next();
+        if (next.done) stream.close();
+        else stream.enqueue(next.value);
+      },
+      cancel() {
+        chunks.return().catch(noop);
+      },
     },
-    cancel() {
-      chunks.return().catch(noop);
-    },
-  }, { highWaterMark: 0 });
+    { highWaterMark: 0 },
+  );
   return new Response(body, { headers: { ...EVENT_HEADERS } });
 }
 

@@ -165,24 +165,27 @@ export class LargeBodies {
       rest = new Uint8Array();
     };
     this.#downloads.add(download);
-    return new ReadableStream({
-      start(stream) {
-        download.abort = () => {
+    return new ReadableStream(
+      {
+        start(stream) {
+          download.abort = () => {
+            release();
+            stream.error("The reader of a response has stalled");
+          };
+        },
+        pull: (stream) => {
+          download.readAt = this.#host.clock.now();
+          // A view would keep the whole response alive in the server's buffer.
+          stream.enqueue(rest.slice(0, SMALL_BYTES));
+          rest = rest.subarray(SMALL_BYTES);
+          if (rest.length > 0) return;
           release();
-          stream.error("The reader of a response has stalled");
-        };
+          stream.close();
+        },
+        cancel: release,
       },
-      pull: (stream) => {
-        download.readAt = this.#host.clock.now();
-        // A view would keep the whole response alive in the server's buffer.
-        stream.enqueue(rest.slice(0, SMALL_BYTES));
-        rest = rest.subarray(SMALL_BYTES);
-        if (rest.length > 0) return;
-        release();
-        stream.close();
-      },
-      cancel: release,
-    }, { highWaterMark: 0 });
+      { highWaterMark: 0 },
+    );
   }
 }
 

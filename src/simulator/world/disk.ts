@@ -214,8 +214,10 @@ export class SimDisk {
           if (isWriting) throw new Error("Cannot write: a write is in flight");
           isWriting = true;
           try {
-            await this.#submit(this.#writes(batch), () =>
-              storage.write(batch, options));
+            await this.#submit(
+              this.#writes(batch),
+              () => storage.write(batch, options),
+            );
           } finally {
             isWriting = false;
           }

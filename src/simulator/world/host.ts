@@ -439,30 +439,36 @@ export class SimHost {
     });
     this.maxCommandBytes = settings.transport.maxCommandBytes ?? Infinity;
     const { sharedBytes } = options.host;
-    const raft = await LocalHost.start(settings, {}, {
-      minSessionMs: sharedBytes === 0 ? undefined : 0,
-      adjustLimits: (limits) => {
-        if (sharedBytes === 0) return;
-        for (const name of SHARED_LIMITS) limits[name].fix(sharedBytes);
+    const raft = await LocalHost.start(
+      settings,
+      {},
+      {
+        minSessionMs: sharedBytes === 0 ? undefined : 0,
+        adjustLimits: (limits) => {
+          if (sharedBytes === 0) return;
+          for (const name of SHARED_LIMITS) limits[name].fix(sharedBytes);
+        },
+        onUnmarkedWork: (group, work) => {
+          if (process.isOver) return;
+          this.#world.time.fail(unmarkedWork(this.id, group, work));
+        },
+        newNode: (group, nodeOptions, wake) => {
+          const member = this.members.get(group);
+          if (member === undefined) throw new Error(`Unknown group ${group}`);
+          // A killed process may keep running briefly. Hide any core that it
+          // creates from the checkers.
+          if (process.isOver) return new RawNode(nodeOptions);
+          return member.newNode(nodeOptions, wake);
+        },
+        newRunner: (machine) => {
+          const runner = new MachineRunner(machine);
+          if (machine instanceof WatchedMachine) {
+            machine.watch(runner);
+          }
+          return runner;
+        },
       },
-      onUnmarkedWork: (group, work) => {
-        if (process.isOver) return;
-        this.#world.time.fail(unmarkedWork(this.id, group, work));
-      },
-      newNode: (group, nodeOptions, wake) => {
-        const member = this.members.get(group);
-        if (member === undefined) throw new Error(`Unknown group ${group}`);
-        // A killed process may keep running briefly. Hide any core that it
-        // creates from the checkers.
-        if (process.isOver) return new RawNode(nodeOptions);
-        return member.newNode(nodeOptions, wake);
-      },
-      newRunner: (machine) => {
-        const runner = new MachineRunner(machine);
-        if (machine instanceof WatchedMachine) machine.watch(runner);
-        return runner;
-      },
-    });
+    );
     if (process.isOver) return;
     this.#raft = raft;
     this.#watchEvents(raft);

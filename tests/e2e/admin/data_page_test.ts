@@ -212,13 +212,15 @@ it("the Data page shows properties as columns", NEEDS_BROWSER, async () => {
     ],
     mixed: [{ length: 1, at }, "text", null, [1], at, {}, { $date: "x" }],
     scalars: [0, "0"],
-    hostile: [{ key: 1, constructor: 2, "": 3 }, {
-      [`${markup}\u202e`]: markup,
-      ["n".repeat(999)]: "\u202e",
-    }],
-    many: [Object.fromEntries(numbers.map((it) => [`p${it}`, it])), { a: 1 }, {
-      a: 2,
-    }],
+    hostile: [
+      { key: 1, constructor: 2, "": 3 },
+      { [`${markup}\u202e`]: markup, ["n".repeat(999)]: "\u202e" },
+    ],
+    many: [
+      Object.fromEntries(numbers.map((it) => [`p${it}`, it])),
+      { a: 1 },
+      { a: 2 },
+    ],
   };
   await using cluster = await startTestCluster(defineMachine({
     state: Object.fromEntries(

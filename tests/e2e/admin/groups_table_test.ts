@@ -64,13 +64,12 @@ it(
       await rows.first().innerText(),
       /^t97\s.*member 1 has stopped/s,
     );
-    const sorted = [["Size", "t98"], ["Writes/s", "t99"], [
-      "Name",
-      "(first group)",
-    ], [
-      "Name",
-      names[3],
-    ]] as const;
+    const sorted = [
+      ["Size", "t98"],
+      ["Writes/s", "t99"],
+      ["Name", "(first group)"],
+      ["Name", names[3]],
+    ] as const;
     for (const [name, first] of sorted) {
       await page.getByRole("button", { name }).click();
       assertEquals(await top(), first);

@@ -177,10 +177,10 @@ describe(`the program in ${TUTORIAL}`, () => {
     assertCurlOutput(TUTORIAL);
     assertEquals(await get(1, "missing"), {});
     const { error } = await create(1, "invalid", "not a URL");
-    assertEquals([error?.code, error?.outcome], [
-      "invalidCommand",
-      "notAppended",
-    ]);
+    assertEquals(
+      [error?.code, error?.outcome],
+      ["invalidCommand", "notAppended"],
+    );
   });
 
   it("serves the typed client, also after the leader has crashed", async () => {

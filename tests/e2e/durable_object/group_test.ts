@@ -64,11 +64,14 @@ describe("a group of Durable Objects", () => {
     const bundle = await bundleWorker(example);
     for (const options of [WITH_NODE, {}]) {
       await using edge = new Workerd(bundle, {}, options);
-      assertEquals([
-        await edge.json("/", {}),
-        await edge.json("/", {}),
-        await edge.json("/"),
-      ], [1, 2, 2]);
+      assertEquals(
+        [
+          await edge.json("/", {}),
+          await edge.json("/", {}),
+          await edge.json("/"),
+        ],
+        [1, 2, 2],
+      );
     }
   });
 

@@ -167,9 +167,10 @@ export class Member extends group.Member {
     if (pathname === "/state") {
       const member = await this.member();
       await member.barrier();
-      const total = await member.read({ name: "total" }, {
-        consistency: "stale",
-      });
+      const total = await member.read(
+        { name: "total" },
+        { consistency: "stale" },
+      );
       return Response.json({ ...member.status(), total });
     }
     if (request.headers.has("upgrade")) counts.sockets++;
@@ -188,9 +189,10 @@ async function call(env: Env, path: string, args: unknown[]): Promise<unknown> {
     const client = Object(group.connect(env));
     const [first = "", second] = path.split(".");
     return {
-      value: await (second === undefined
-        ? client[first](...args)
-        : client[first][second](...args)),
+      value:
+        await (second === undefined
+          ? client[first](...args)
+          : client[first][second](...args)),
     };
   } catch (error) {
     const { code, data, issues, message, name, outcome } = Object(error);

@@ -12,12 +12,15 @@ const client = connect<typeof newCounter>(`http://${host}`, { headers });
 async function dial(): Promise<never> {
   const { promise, reject } = Promise.withResolvers<never>();
   const transport = new WebSocketTransport({ secret: "s".repeat(64) });
-  await transport.start({ address: "ws://own.invalid", deployment: "test" }, {
-    receive: () => {},
-    refused: () => {},
-    snapshot: () => Promise.resolve(),
-    peerState: (_, state) => "reason" in state && reject(state.reason),
-  });
+  await transport.start(
+    { address: "ws://own.invalid", deployment: "test" },
+    {
+      receive: () => {},
+      refused: () => {},
+      snapshot: () => Promise.resolve(),
+      peerState: (_, state) => "reason" in state && reject(state.reason),
+    },
+  );
   transport.send(`ws://${host}`, []);
   return await promise;
 }

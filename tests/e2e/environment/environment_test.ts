@@ -150,10 +150,7 @@ describe("With a proxy in the environment", () => {
       REQUESTS,
     );
     await balsa(node, env, "status", "--endpoint", member.host);
-    assertEquals([proxy.asked, member.asked.length], [
-      [],
-      REQUESTS.length + 1,
-    ]);
+    assertEquals([proxy.asked, member.asked.length], [[], REQUESTS.length + 1]);
   });
 });
 

@@ -233,9 +233,10 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
   async "a start that fails because a port is in use"(setup) {
     const { silent } = setup;
     for (
-      const options of [{ tcp: { listen: silent } }, {
-        admin: { listen: silent },
-      }]
+      const options of [
+        { tcp: { listen: silent } },
+        { admin: { listen: silent } },
+      ]
     ) {
       await assert.rejects(start(setup, options), { code: "listenFailed" });
     }

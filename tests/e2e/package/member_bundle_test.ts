@@ -42,8 +42,7 @@ describe("A bundle", () => {
   it("with RaftHost contains neither the write-ahead log nor TCP", () =>
     withBundle(
       ["RaftHost", "mod.ts"],
-      () =>
-        `await using host = await RaftHost.start({
+      () => `await using host = await RaftHost.start({
           deployment: "echo", address: "one:1",
           storage: new MemoryStorage(), transport: new MemoryNetwork().transport(),
         });
@@ -60,8 +59,7 @@ describe("A bundle", () => {
     );
     await withBundle(
       ["startMember", "src/member/mod.ts"],
-      (folder) =>
-        `await using group = await startMember({
+      (folder) => `await using group = await startMember({
           ...options, members: ["${address}"], directory: "${folder}/data",
           admin: { listen: "${listen}" },
         });`,

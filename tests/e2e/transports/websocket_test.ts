@@ -11,11 +11,10 @@ const script = await bundleWorker(
 // With the first compatibility date, the program must respond to a close frame.
 // With the second one, binary messages are blobs by default.
 // `nodejs_compat` adds a `node:crypto` that the transport must not use.
-const RUNS = [["2026-01-01", "/run?idle"], [
-  "2026-04-20",
-  "/run",
-  "nodejs_compat",
-]] as const;
+const RUNS = [
+  ["2026-01-01", "/run?idle"],
+  ["2026-04-20", "/run", "nodejs_compat"],
+] as const;
 
 for (const [compatibilityDate, path, ...compatibilityFlags] of RUNS) {
   it(`WebSocketTransport fulfils the contract in workerd: ${compatibilityDate}, ${path}`, async () => {

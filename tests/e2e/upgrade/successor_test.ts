@@ -177,7 +177,7 @@ describe("the next minor release", () => {
       "stop the pinned tenant",
       async () =>
         await hosts.call(3, "stopped", "pinned").catch(() => {}) ===
-          "unsupportedFormat",
+        "unsupportedFormat",
     );
     await hosts.call(3, "keys", "plain");
     await hosts.kill([3]);

@@ -87,12 +87,15 @@ describe("The admin app", () => {
   it("refuses a request whose token is revoked before its body arrives", async () => {
     for (const path of ["/members", "/leader", "/data/repair", "/data/call"]) {
       let tokens = [TOKEN];
-      const body = new ReadableStream({
-        pull(controller) {
-          tokens = [READER];
-          controller.close();
+      const body = new ReadableStream(
+        {
+          pull(controller) {
+            tokens = [READER];
+            controller.close();
+          },
         },
-      }, { highWaterMark: 0 });
+        { highWaterMark: 0 },
+      );
       const headers = { authorization: `Bearer ${TOKEN}` };
       const init = { method: "POST", headers, body, duplex: "half" };
       const response = await appWith({ token: () => tokens })
@@ -148,7 +151,7 @@ describe("The admin app", () => {
       );
       const isOwn = (line: string) =>
         line.replace("HEAD", "GET").replace("/groups/1/", "/") ===
-          `${method} ${end}`;
+        `${method} ${end}`;
       assert(ALL.some(isOwn), `${method} ${path}`);
     }
   });
@@ -217,10 +220,10 @@ describe("The admin app", () => {
         { "sec-fetch-site": "cross-site" },
       ]
     ) {
-      const accepted = await acceptedBy({ token: TOKEN }, {
-        ...own,
-        ...foreign,
-      });
+      const accepted = await acceptedBy(
+        { token: TOKEN },
+        { ...own, ...foreign },
+      );
       assertEquals(accepted, reading.slice(0, -1));
     }
   });

@@ -104,11 +104,10 @@ describe("adminApp()", () => {
         Object.keys(json).sort().join(" "),
         "applied commit firstIndex group id lastIndex leader logBytes members role term",
       );
-      assertEquals([json.id, json.leader, json.term], [
-        member.id,
-        leader,
-        term,
-      ]);
+      assertEquals(
+        [json.id, json.leader, json.term],
+        [member.id, leader, term],
+      );
       assertEquals(json.members.length, 3);
       for (const listed of json.members) {
         assertEquals(

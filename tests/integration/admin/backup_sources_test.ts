@@ -167,8 +167,11 @@ describe("scheduled backups of several groups", () => {
       await failed.stop();
       await passPeriods(keep + 1);
       assertMentions(describeOverdue([host]), 'not include group "a"');
-      const counts =
-        () => [to.count(failed.group), to.count(later.group), to.files.size];
+      const counts = () => [
+        to.count(failed.group),
+        to.count(later.group),
+        to.files.size,
+      ];
       assertEquals(counts(), [keep, 2 * keep, 2 * keep]);
       // The newest data of the second tenant is only in partial backups.
       await later.stop();

@@ -157,14 +157,14 @@ it("a group is created and deleted once if the operator retries the request", ()
       call(one, "POST /groups", { group: "a" }, once(key));
     const remove = (key: unknown) =>
       call(other, "DELETE /groups/a", undefined, once(key));
-    assertEquals([(await create(1)).status, (await create(1)).status], [
-      201,
-      201,
-    ]);
-    assertEquals([(await remove(2)).status, (await remove(2)).status], [
-      200,
-      200,
-    ]);
+    assertEquals(
+      [(await create(1)).status, (await create(1)).status],
+      [201, 201],
+    );
+    assertEquals(
+      [(await remove(2)).status, (await remove(2)).status],
+      [200, 200],
+    );
     assertRefused(await remove(3), 404, "noSuchGroup");
     const late = await create(1);
     assertRefused(late, 409, "groupDeleted");

@@ -78,10 +78,11 @@ function itRefusesForeignPages(
       const origin = `http://${host}`;
       // Over HTTP, a browser sends neither header with a read of its own origin.
       for (
-        const more of [{}, { origin }, {
-          origin,
-          "sec-fetch-site": "same-origin",
-        }]
+        const more of [
+          {},
+          { origin },
+          { origin, "sec-fetch-site": "same-origin" },
+        ]
       ) {
         await assertForeign([...changes, ...reads], { host, ...more });
       }

@@ -104,11 +104,10 @@ describe("An upload", () => {
       const { app, backup } = await start(hosts);
       const send = await begin(app, "a", backup.slice(0, -1));
       const { error, status } = await send((await send(0)).offset);
-      assertEquals([status, error.code, error.outcome], [
-        422,
-        "corrupt",
-        "notAppended",
-      ]);
+      assertEquals(
+        [status, error.code, error.outcome],
+        [422, "corrupt", "notAppended"],
+      );
     }));
 
   it("that stalls is canceled, and frees its place", () =>

@@ -218,9 +218,10 @@ describe("POST /members", () => {
 
   it("reports the name of an unknown field", async () => {
     await cluster.start(3);
-    const changes = [{ remove: [1], drop: [1] }, {
-      add: [{ id: 4, address: "a:1", drop: 1 }],
-    }];
+    const changes = [
+      { remove: [1], drop: [1] },
+      { add: [{ id: 4, address: "a:1", drop: 1 }] },
+    ];
     for (const change of changes) {
       const answer = await post(change);
       assertRefused(answer, 400, "badRequest");
@@ -240,11 +241,10 @@ describe("POST /members", () => {
     const { headers, json, status } = await call(app, "POST /members", {
       remove: [3],
     });
-    assertEquals([status, headers.get("retry-after"), json.error.outcome], [
-      503,
-      "1",
-      "notAppended",
-    ]);
+    assertEquals(
+      [status, headers.get("retry-after"), json.error.outcome],
+      [503, "1", "notAppended"],
+    );
     assertMatch(json.error.message, /^Cannot change the members: /);
     assertEquals((await call(app, "GET /livez")).status, 200);
     assertRefused(await call(app, "GET /readyz"), 503, "notReady");
@@ -265,10 +265,10 @@ describe("GET /backup", () => {
       for await (const _ of reader.chunks());
       const { deployment, index } = reader.manifest;
       assert(reader.digest !== null && index >= written.index);
-      assertEquals([deployment, headers.get("balsa-applied")], [
-        "admin",
-        `${index}`,
-      ]);
+      assertEquals(
+        [deployment, headers.get("balsa-applied")],
+        ["admin", `${index}`],
+      );
     }
   });
 
@@ -276,10 +276,10 @@ describe("GET /backup", () => {
     const { app, member } = (await cluster.start(1)).at(1);
     const backup = mock.method(member, "backup");
     const { headers, status } = await call(app, "HEAD /backup");
-    assertEquals([status, headers.get("content-type")], [
-      200,
-      "application/octet-stream",
-    ]);
+    assertEquals(
+      [status, headers.get("content-type")],
+      [200, "application/octet-stream"],
+    );
     assertEquals(backup.mock.callCount(), 0);
   });
 });

@@ -362,9 +362,10 @@ const SCENARIOS: Record<Code, Scenario> = {
   }),
   diskUnmonitored: withStorage({ space: fail }),
   flushNotDurable: withStorage({}, { isDurable: false }),
-  custom: withStorage({}, {
-    problems: () => [{ code: "custom", message: "worn out" }],
-  }),
+  custom: withStorage(
+    {},
+    { problems: () => [{ code: "custom", message: "worn out" }] },
+  ),
   directoryWritable: onHosts(async (start) => {
     const directory = temporaryDirectory();
     const storage = new WalStorage({ directory });

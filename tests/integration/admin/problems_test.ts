@@ -114,8 +114,10 @@ describe("the list of problems", () => {
 
   it("follows the problems of the storage, and a failure to find them", () =>
     withLoggedWorld(1, async (world) => {
-      const listed =
-        () => [{ code: "directoryWritable" as const, message: "777" }];
+      const listed = () => [{
+        code: "directoryWritable" as const,
+        message: "777",
+      }];
       let find = listed;
       const disk = world.disk(1);
       const create = disk.storage.bind(disk);
@@ -148,10 +150,12 @@ describe("the list of problems", () => {
       await world.restartHost(1);
       const { leader } = await world.ledGroup({ tuning: { quiesceTicks: 20 } });
       for (
-        const [freeBytes, count] of [[2e10, 0], [1e9, 1], [1e8, 1], [
-          2e10,
-          0,
-        ]] as const
+        const [freeBytes, count] of [
+          [2e10, 0],
+          [1e9, 1],
+          [1e8, 1],
+          [2e10, 0],
+        ] as const
       ) {
         space.freeBytes = freeBytes;
         await world.advance(6_000);

@@ -158,10 +158,10 @@ describe("catalog.create() with a backup", () => {
     }));
 
   for (
-    const [what, options] of [["voters", {}], [
-      "a witness",
-      WITH_WITNESS,
-    ]] as const
+    const [what, options] of [
+      ["voters", {}],
+      ["a witness", WITH_WITNESS],
+    ] as const
   ) {
     it(`replaces a group without a gap, with ${what}`, () =>
       withHosts(3, async (hosts) => {
@@ -236,10 +236,12 @@ describe("catalog.create() with a backup", () => {
     }));
 
   for (
-    const [delayMs, members] of [[0, {}], [30, {}], [500, {}], [
-      400,
-      WITH_WITNESS,
-    ]] as const
+    const [delayMs, members] of [
+      [0, {}],
+      [30, {}],
+      [500, {}],
+      [400, WITH_WITNESS],
+    ] as const
   ) {
     it(`keeps the old group if the other hosts fail to load the backup after ${delayMs} ms`, () =>
       withHosts(3, async (hosts) => {
@@ -462,10 +464,10 @@ describe("catalog.create() with a backup", () => {
 
       const other = await hosts.startHost(2);
       for (
-        const [version, code] of [[1, "machineFailed"], [
-          2,
-          "unsupportedFormat",
-        ]] as const
+        const [version, code] of [
+          [1, "machineFailed"],
+          [2, "unsupportedFormat"],
+        ] as const
       ) {
         const machine = defineMachine({
           version,
@@ -631,9 +633,11 @@ describe("catalog.create() with a backup", () => {
       const { catalog } = await hosts.start(1);
       const bytes = await backUpWithKey(await catalog.create("a"), "key");
       for (
-        const options of [{ replace: true }, { backup: undefined }, {
-          backup: "a.backup",
-        }]
+        const options of [
+          { replace: true },
+          { backup: undefined },
+          { backup: "a.backup" },
+        ]
       ) {
         await assertRejects(
           () => catalog.create("b", Object(options)),
@@ -641,9 +645,11 @@ describe("catalog.create() with a backup", () => {
         );
       }
       for (
-        const options of [{ ifMissing: true }, { from: "c" }, {
-          timers: "drop",
-        }] as const
+        const options of [
+          { ifMissing: true },
+          { from: "c" },
+          { timers: "drop" },
+        ] as const
       ) {
         const backup = stream(bytes);
         await assertRejects(
@@ -736,10 +742,10 @@ describe("catalog.create() with a backup", () => {
       await assertRejects(() => clone(), TypeError, "`timers`");
       const [kept, dropped] = [await clone("keep"), await clone("drop")];
       await sleep(5_000);
-      assertEquals([
-        await kept.queries.reminders(),
-        await dropped.queries.reminders(),
-      ], [1, 0]);
+      assertEquals(
+        [await kept.queries.reminders(), await dropped.queries.reminders()],
+        [1, 0],
+      );
       assertEquals(charges.map(({ name }) => name), ["original", "keep"]);
       await dropped.commands.order(2);
       await until(() => charges.length === 3);
@@ -772,11 +778,10 @@ describe("a group that a move has fenced", () => {
       );
       await assertCode(old.barrier(), "groupMoving");
       const { fenced, ready } = old.status();
-      assertEquals([fenced, ready, old.explain().serving], [
-        true,
-        false,
-        false,
-      ]);
+      assertEquals(
+        [fenced, ready, old.explain().serving],
+        [true, false, false],
+      );
       assertEquals(old.problems().map(({ code }) => code), ["groupMoving"]);
       await sleep(5_000);
       assertEquals([charges.length, old.status().quiesced], [1, true]);

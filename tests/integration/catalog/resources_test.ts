@@ -109,8 +109,10 @@ describe("the groups of a host", () => {
       const flood = (call: (tenant: Tenant) => Promise<unknown>) =>
         Promise.all(
           busy.flatMap((tenant) =>
-            Array.from({ length: 20 }, () =>
-              call(tenant).then(() => "ok", ({ code }) => code))
+            Array.from(
+              { length: 20 },
+              () => call(tenant).then(() => "ok", ({ code }) => code),
+            )
           ),
         );
       const text = "x".repeat(LIMIT / 20);
@@ -276,8 +278,8 @@ describe("the disk of a host", () => {
           // The guide's 1 GiB is eight times the limit of the logs.
           await until(() =>
             measureFiles(directory) <=
-              8 * LIMIT +
-                sum(tenants, (it) => 10 * it.status().snapshotBytes + 20_000)
+            8 * LIMIT +
+              sum(tenants, (it) => 10 * it.status().snapshotBytes + 20_000)
           );
           await hosts.stop();
         }

@@ -77,10 +77,12 @@ describe("The scenarios of the playground", () => {
     const end = await chapter("S1 returns");
     assertEquals(memberOf(end, 1).role, "follower");
     assertEquals(who(end, { term: 2, commitIndex: 3 }), ALL);
-    await run.act(run.end, ["crash", 1], ["crash", vote], [
-      "crash",
-      vote === 2 ? 3 : 2,
-    ]);
+    await run.act(
+      run.end,
+      ["crash", 1],
+      ["crash", vote],
+      ["crash", vote === 2 ? 3 : 2],
+    );
     assertEquals(leaderOf(await run.seek(run.end + 3_000)), undefined);
   });
 

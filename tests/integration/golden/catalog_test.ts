@@ -71,30 +71,33 @@ describe("A catalog has the keys and values of 0.1.0", () => {
       const { entries, entry, step } = await startList(host);
       const keyed = { ...KEYED, call: "create a" };
       const receipt = { [RECEIPT]: { call: "create a", succeeded: true } };
-      await step(commands.once(keyed, commands.request("a", undefined), []), {
-        ...receipt,
-        "names/a": { stage: "requested" },
-      }, { a: "requested" });
+      await step(
+        commands.once(keyed, commands.request("a", undefined), []),
+        { ...receipt, "names/a": { stage: "requested" } },
+        { a: "requested" },
+      );
       assertObjectMatch(present(entries.receiptOf(keyed)), receipt[RECEIPT]);
 
       const group = 1_000_001;
       const kept = receipt;
-      await step(commands.attempt(entry(), members), {
-        ...kept,
-        "names/a": { stage: "bootstrapping", group, members },
-      }, { a: "bootstrapping" });
+      await step(
+        commands.attempt(entry(), members),
+        { ...kept, "names/a": { stage: "bootstrapping", group, members } },
+        { a: "bootstrapping" },
+      );
       const active = { ...kept, "names/a": { stage: "active", group } };
       await step(commands.activation(entry(), group), active, { a: "active" });
-      await step(commands.deletion("a", false), {
-        ...active,
-        "deletions/a": { isForced: false },
-      }, { a: "deleting" });
+      await step(
+        commands.deletion("a", false),
+        { ...active, "deletions/a": { isForced: false } },
+        { a: "deleting" },
+      );
       const ended = { ...receipt, "fates/1000001": "deleted" };
-      await step(commands.abandonment(entry()), {
-        ...active,
-        ...ended,
-        "deletions/a": { isForced: true },
-      }, { a: "abandoned" });
+      await step(
+        commands.abandonment(entry()),
+        { ...active, ...ended, "deletions/a": { isForced: true } },
+        { a: "abandoned" },
+      );
       await step(commands.removal(entry(), undefined), ended, {});
     }));
 
@@ -104,11 +107,11 @@ describe("A catalog has the keys and values of 0.1.0", () => {
       const [group, firstTerm] = [1_000_002, 10_001];
       const draft = (group: number, kept: Record<string, unknown>) => {
         const stage = { stage: "restoring", builder: 1, group } as const;
-        return step(commands.drafting("a", undefined, stage), {
-          ...kept,
-          "names/\0a": stage,
-          "names/a": { stage: "reserved" },
-        }, { "\0a": "restoring", a: "reserved" });
+        return step(
+          commands.drafting("a", undefined, stage),
+          { ...kept, "names/\0a": stage, "names/a": { stage: "reserved" } },
+          { "\0a": "restoring", a: "reserved" },
+        );
       };
       await step(commands.nextRevision([]), { serial: null }, {});
       await draft(1_000_001, { serial: null });
@@ -133,12 +136,16 @@ describe("A catalog has the keys and values of 0.1.0", () => {
         },
         { "\0a": "accepted", a: "reserved" },
       );
-      await step(commands.promotion(entry("\0a"), entry()), {
-        ...kept,
-        "names/a": { stage: "active", group, isRestored: true },
-        [RECEIPT]: { call, succeeded: true },
-        [TERM]: firstTerm,
-      }, { a: "active" });
+      await step(
+        commands.promotion(entry("\0a"), entry()),
+        {
+          ...kept,
+          "names/a": { stage: "active", group, isRestored: true },
+          [RECEIPT]: { call, succeeded: true },
+          [TERM]: firstTerm,
+        },
+        { a: "active" },
+      );
       assertObjectMatch(entry(), { group, isRestored: true });
       assertObjectMatch(present(entries.receiptOf(keyed)), { call });
       assertEquals(entries.restoredTerm("a"), firstTerm);
@@ -153,18 +160,21 @@ describe("A catalog has the keys and values of 0.1.0", () => {
         await propose(commands.activation(entry(), group));
         const move = { id: "m", group, to: "west", clusterId: 7 };
         const moving = { stage: "active", group, isRestored: undefined, move };
-        await step(commands.beginMove(entry(), move), {
-          "moving/a": null,
-          "names/a": moving,
-        }, { a: "active" });
+        await step(
+          commands.beginMove(entry(), move),
+          { "moving/a": null, "names/a": moving },
+          { a: "active" },
+        );
         if (end === "finishes") {
           const moved = { "fates/1000001": "moved", [MOVED]: "west" };
           return await step(commands.finishMove(entry(), "west"), moved, {});
         }
         const canceled = { ...moving, isCanceled: true };
-        await step(commands.cancelMove(entry()), { "names/a": canceled }, {
-          a: "active",
-        });
+        await step(
+          commands.cancelMove(entry()),
+          { "names/a": canceled },
+          { a: "active" },
+        );
         assertObjectMatch(entry(), canceled);
       }));
   }
@@ -185,9 +195,11 @@ describe("A catalog has the keys and values of 0.1.0", () => {
     withPeer(async (host) => {
       const { entries, step } = await startList(host);
       const [name, group] = ["number:1000007", 1_000_007];
-      await step(commands.rescue(group, "a", undefined), {
-        [`names/${name}`]: { stage: "unclaimed", group, owner: "a" },
-      }, { [name]: "unclaimed" });
+      await step(
+        commands.rescue(group, "a", undefined),
+        { [`names/${name}`]: { stage: "unclaimed", group, owner: "a" } },
+        { [name]: "unclaimed" },
+      );
       assertObjectMatch(present(entries.unclaimed()[0]), { group, owner: "a" });
     }));
 

@@ -70,13 +70,16 @@ it("responds over createTransport to the handshake, a ping and a request of 0.1.
   const outbound = new Script(frame(ACCEPT, [1, null, "0f"]));
   const unused = [outbound];
   const listening = Promise.withResolvers<ListenEvents>();
-  const transport = createTransport({
-    dial: () => Promise.resolve(unused.pop() ?? new Script()),
-    listen(_, events) {
-      listening.resolve(events);
-      return Promise.resolve({ close: () => Promise.resolve() });
+  const transport = createTransport(
+    {
+      dial: () => Promise.resolve(unused.pop() ?? new Script()),
+      listen(_, events) {
+        listening.resolve(events);
+        return Promise.resolve({ close: () => Promise.resolve() });
+      },
     },
-  }, { insecure: true, protocol: { min: 1, max: 1 } });
+    { insecure: true, protocol: { min: 1, max: 1 } },
+  );
   const storage = new MemoryStorage();
   const { storageId } = await storage.open({ deployment: "golden" });
   await storage.close();

@@ -47,10 +47,13 @@ describe("a backup of several groups", () => {
   it("has a fixed format", async () => {
     const bytes = await encodeBackups(makeBackup(1), makeBackup(2));
     const start = Buffer.from(bytes.subarray(0, 51)).toString("hex");
-    assertEquals([start, (await read(bytes)).digest], [
-      "42414c534153455400000007bc955f2a83637365740102000000138c694e2e8264646174614c42414c534142414b0000000100",
-      "febdd5eb0989f33c569e75b212c3cce75a4da32421199f8f91fee2c083e04896",
-    ]);
+    assertEquals(
+      [start, (await read(bytes)).digest],
+      [
+        "42414c534153455400000007bc955f2a83637365740102000000138c694e2e8264646174614c42414c534142414b0000000100",
+        "febdd5eb0989f33c569e75b212c3cce75a4da32421199f8f91fee2c083e04896",
+      ],
+    );
   });
 
   it("is rejected if it is truncated, modified or extended", async () => {

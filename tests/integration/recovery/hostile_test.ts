@@ -111,11 +111,15 @@ describe("verify", () => {
         Object.fromEntries(
           ["identity", "closed", "0000000000000003.wal", SNAPSHOT].flatMap(
             (file) => [
-              [`${file} is a folder`, (it: string) =>
-                replace(join(it, file), (at) => mkdirSync(at))],
-              [`${file} is a link to itself`, (it: string) =>
-                replace(join(it, file), (at) =>
-                  symlinkSync(at, at))],
+              [
+                `${file} is a folder`,
+                (it: string) => replace(join(it, file), (at) => mkdirSync(at)),
+              ],
+              [
+                `${file} is a link to itself`,
+                (it: string) =>
+                  replace(join(it, file), (at) => symlinkSync(at, at)),
+              ],
             ],
           ),
         ),
@@ -123,16 +127,13 @@ describe("verify", () => {
           const { problems, verdict } = await verify(directory);
           const file = join(directory, name.slice(0, name.indexOf(" ")));
           assert(
-            problems.some((it) =>
-              it.file === file
-            ),
+            problems.some((it) => it.file === file),
             name,
           );
           assertEquals(verdict.type, "refused", name);
           // An unreadable file may be intact, for example behind a missing
           // permission, so repair must not drop it.
-          await assertRejects(() =>
-            planRepair(directory), ToolError);
+          await assertRejects(() => planRepair(directory), ToolError);
           assert(!await opens(directory), name);
         },
       )

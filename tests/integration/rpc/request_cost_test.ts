@@ -77,13 +77,16 @@ function toBody(input: string, name = "take"): string {
 function inChunks(text: string, size: number) {
   const bytes = new TextEncoder().encode(text);
   const counter = { count: 0 };
-  const stream = new ReadableStream({
-    pull(controller) {
-      const at = size * counter.count++;
-      if (at >= bytes.length) controller.close();
-      else controller.enqueue(bytes.subarray(at, at + size));
+  const stream = new ReadableStream(
+    {
+      pull(controller) {
+        const at = size * counter.count++;
+        if (at >= bytes.length) controller.close();
+        else controller.enqueue(bytes.subarray(at, at + size));
+      },
     },
-  }, { highWaterMark: 0 });
+    { highWaterMark: 0 },
+  );
   return Object.assign(counter, { stream });
 }
 

@@ -260,9 +260,11 @@ describe("A call whose authorization is slow", () => {
     serve(world, ({ input }) => input ? new Promise(() => {}) : false);
     const calls = [0, 1].map((input) => ({ name: "page", input }));
     const hints = { acceptsParts: true };
-    const bodies = [{ type: "live" }, { type: "query", hints }, {
-      type: "query",
-    }];
+    const bodies = [
+      { type: "live" },
+      { type: "query", hints },
+      { type: "query" },
+    ];
     for (const fields of bodies) {
       const body = JSON.stringify({ ...fields, calls });
       const init = { method: "POST", headers, body };

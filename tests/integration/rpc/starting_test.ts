@@ -38,11 +38,10 @@ describe("A member that has not been ready yet", () => {
       ] as const
     ) {
       const { error, status } = await world.post(body, headers);
-      assertEquals([status, error.code, error.outcome], [
-        503,
-        "noLeader",
-        outcome,
-      ]);
+      assertEquals(
+        [status, error.code, error.outcome],
+        [503, "noLeader", outcome],
+      );
       assert(/starting.*release/.test(error.message), error.message);
     }
     assertEquals((await world.fetch(`${URLS[0]}/v1`)).status, 503);

@@ -174,9 +174,11 @@ describe("drainable()", () => {
     const address = await freeAddress();
     const fetch = drainable(handler as () => Response);
     const websocket = { message() {} };
-    const { close } = await startNativeServer(address, { fetch }, {
-      websocket,
-    });
+    const { close } = await startNativeServer(
+      address,
+      { fetch },
+      { websocket },
+    );
     const ask = async () => {
       const client = new RawClient({ address: parseAddress(address) });
       await client.send(request).includes("\r\n\r\n");

@@ -27,9 +27,10 @@ function alone() {
 async function assertContinues(db: Database): Promise<void> {
   await db.migrate(MIGRATIONS);
   await db.run("INSERT INTO t VALUES ('new')");
-  assertEquals(await db.all("SELECT * FROM t"), [{ body: BODY }, {
-    body: "new",
-  }]);
+  assertEquals(await db.all("SELECT * FROM t"), [
+    { body: BODY },
+    { body: "new" },
+  ]);
 }
 
 describe("The backup of a database", () => {

@@ -101,10 +101,11 @@ const COMMITS: [string, string][] = [
 export const MIGRATION: fc.Arbitrary<string> = fc.array(
   fc.oneof(
     enclose(fc.oneof(writes, backup), ...COMMITS),
-    enclose(writes, ["BEGIN", "ROLLBACK"], [
-      "SAVEPOINT s",
-      "ROLLBACK TO s; RELEASE s",
-    ]),
+    enclose(
+      writes,
+      ["BEGIN", "ROLLBACK"],
+      ["SAVEPOINT s", "ROLLBACK TO s; RELEASE s"],
+    ),
     enclose(enclose(fc.oneof(rebuild, writes), ...COMMITS), [
       KEYS_OFF,
       KEYS_ON,
@@ -131,9 +132,10 @@ function transaction(depth: number): fc.Arbitrary<Call> {
 /** The script that fills a file to import. A row whose parent is 4 is an orphan. */
 export const FILE: fc.Arbitrary<string> = fc.tuple(
   text`CREATE TABLE log (value); CREATE TABLE unrelated (id)`,
-  ...TABLES.map((name) =>
-    text`CREATE TABLE ${pick(name)} ${columns};
-      INSERT INTO ${pick(name)} (parent) VALUES (NULL), (1), (${pick(2, 3, 4)})`
+  ...TABLES.map((name) => text`CREATE TABLE ${pick(name)} ${columns};
+      INSERT INTO ${pick(name)} (parent) VALUES (NULL), (1), (${
+        pick(2, 3, 4)
+      })`
   ),
   fc.array(trigger, { maxLength: 2 }),
 ).map((parts) => parts.flat().join(";\n"));

@@ -168,10 +168,10 @@ describe("startTestCluster", () => {
       tuning: { quiesceTicks: 25 },
     });
     await until(() => cluster.members.every((it) => it.status().quiesced));
-    cluster.network.partition([cluster.address(1)], [
-      cluster.address(2),
-      cluster.address(3),
-    ]);
+    cluster.network.partition(
+      [cluster.address(1)],
+      [cluster.address(2), cluster.address(3)],
+    );
     await until(() => cluster.member(1).status().leader === null);
   });
 

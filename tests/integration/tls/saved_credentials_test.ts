@@ -160,10 +160,13 @@ describe("The token of a client", () => {
   it("is sent from the first line of its file", () =>
     withListener({}, async ({ address: { port } }) => {
       const send = (text: string) =>
-        new AdminClient({
-          url: `http://127.0.0.1:${port}`,
-          headers: { authorization: `Bearer ${text}` },
-        }, { toError: ({ message }) => new Error(message) }).send("/");
+        new AdminClient(
+          {
+            url: `http://127.0.0.1:${port}`,
+            headers: { authorization: `Bearer ${text}` },
+          },
+          { toError: ({ message }) => new Error(message) },
+        ).send("/");
       const response = await send("\ufeffthe-first\r\nthe-second\r\n");
       assertEquals(await response.text(), "Bearer the-first");
       await assertRejects(() => send(utf16("the-first")), Error, "not UTF-8");

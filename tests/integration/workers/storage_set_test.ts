@@ -64,11 +64,13 @@ describe("The storages of a WorkerHost", () => {
     const [first, second] = await usedDisks();
     const [, foreign] = await usedDisks();
     const empty = new MemoryStorage();
-    const wrong = [[first], [second], [first, empty], [first, foreign], [
-      first,
-      second,
-      second.copy(),
-    ]];
+    const wrong = [
+      [first],
+      [second],
+      [first, empty],
+      [first, foreign],
+      [first, second, second.copy()],
+    ];
     for (const disks of wrong) await expectRefusal(append(disks));
     assertEquals(await append([first, second]), [2, 2]);
   });

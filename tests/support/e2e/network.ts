@@ -94,12 +94,16 @@ export class Network {
    * @throws {Error} If the system does not permit this.
    */
   static async create(size: number): Promise<Network> {
-    run("ip", ["-batch", "-"], [
-      "link set lo up",
-      "link add name members type bridge",
-      `address add ${TEST_ADDRESS}/24 dev members`,
-      `link set members ${ETHERNET} up`,
-    ]);
+    run(
+      "ip",
+      ["-batch", "-"],
+      [
+        "link set lo up",
+        "link add name members type bridge",
+        `address add ${TEST_ADDRESS}/24 dev members`,
+        `link set members ${ETHERNET} up`,
+      ],
+    );
     const holders: ChildProcess[] = [];
     for (let id = 1; id <= size; id++) holders.push(await addMember(id));
     const network = new Network(holders);
@@ -208,15 +212,23 @@ async function addMember(id: number): Promise<ChildProcess> {
   });
   await once(holder.stdout, "data");
   const device = `member${id}`;
-  run("ip", ["-batch", "-"], [
-    `link add ${device} type veth peer name eth0 netns ${holder.pid}`,
-    `link set ${device} ${ETHERNET} master members up`,
-  ]);
-  run("nsenter", [`--net=/proc/${holder.pid}/ns/net`, "ip", "-batch", "-"], [
-    "link set lo up",
-    `address add ${SUBNET}.${id}/24 dev eth0`,
-    `link set eth0 ${ETHERNET} up`,
-  ]);
+  run(
+    "ip",
+    ["-batch", "-"],
+    [
+      `link add ${device} type veth peer name eth0 netns ${holder.pid}`,
+      `link set ${device} ${ETHERNET} master members up`,
+    ],
+  );
+  run(
+    "nsenter",
+    [`--net=/proc/${holder.pid}/ns/net`, "ip", "-batch", "-"],
+    [
+      "link set lo up",
+      `address add ${SUBNET}.${id}/24 dev eth0`,
+      `link set eth0 ${ETHERNET} up`,
+    ],
+  );
   return holder;
 }
 
@@ -227,16 +239,20 @@ async function addMember(id: number): Promise<ChildProcess> {
  */
 async function addWires(size: number): Promise<ChildProcess[]> {
   const ids = Array.from({ length: size }, (_, at) => at + 1);
-  run("ip", ["-batch", "-"], [
-    "tuntap add name slow mode tap",
-    "link set slow up",
-    ...ids.flatMap((id) => [
-      `link add name wire${id} type bridge`,
-      `link set wire${id} up`,
-      `tuntap add name slow${id} mode tap`,
-      `link set slow${id} master wire${id} up`,
-    ]),
-  ]);
+  run(
+    "ip",
+    ["-batch", "-"],
+    [
+      "tuntap add name slow mode tap",
+      "link set slow up",
+      ...ids.flatMap((id) => [
+        `link add name wire${id} type bridge`,
+        `link set wire${id} up`,
+        `tuntap add name slow${id} mode tap`,
+        `link set slow${id} master wire${id} up`,
+      ]),
+    ],
+  );
   const socket = join(tmpdir(), `balsa-switch-${process.pid}`);
   // These processes end with this process, because their standard input ends.
   const hub = spawn("vde_switch", ["--sock", socket, "--tap", "slow"], {
@@ -260,11 +276,15 @@ async function addWires(size: number): Promise<ChildProcess[]> {
  * filters choose the packets for this queue. All other packets bypass it.
  */
 function addFilters(to: number): void {
-  run("tc", ["-batch", "-"], [
-    `qdisc add dev member${to} root handle 1: htb`,
-    `class add dev member${to} parent 1: classid 1:1 htb rate 1gbit`,
-    `qdisc add dev member${to} parent 1:1 pfifo limit 0`,
-  ]);
+  run(
+    "tc",
+    ["-batch", "-"],
+    [
+      `qdisc add dev member${to} root handle 1: htb`,
+      `class add dev member${to} parent 1: classid 1:1 htb rate 1gbit`,
+      `qdisc add dev member${to} parent 1:1 pfifo limit 0`,
+    ],
+  );
 }
 
 /**

@@ -141,13 +141,16 @@ const ACCOUNTS: Sample = {
       async write(round) {
         const stop = new AbortController();
         let hasFailed = false;
-        const working = group.work({
-          welcome(id) {
-            if (id % 2 === 0 || round > 2) return id;
-            hasFailed = true;
-            throw new Error("The mail server is down");
+        const working = group.work(
+          {
+            welcome(id) {
+              if (id % 2 === 0 || round > 2) return id;
+              hasFailed = true;
+              throw new Error("The mail server is down");
+            },
           },
-        }, { signal: stop.signal });
+          { signal: stop.signal },
+        );
         if (round > 2) assertEquals([await open(2), await open(5)], [1, 4]);
         for (const id of [2 * round, 2 * round + 1]) await open(id);
         const waiting = round > 2 ? 0 : round;

@@ -277,10 +277,10 @@ describe("a move", () => {
     const [model, plan] = [new ListModel(), planOf(7)];
     const verdict = (cluster = WEST) =>
       describeArrival(model.list, "a", plan, cluster).verdict;
-    assertEquals([verdict(), verdict({ ...WEST, clusterId: 3 })], [
-      "awaited",
-      "unknown",
-    ]);
+    assertEquals(
+      [verdict(), verdict({ ...WEST, clusterId: 3 })],
+      ["awaited", "unknown"],
+    );
     trace(model.perform(decideDraft, arrivalOf(plan), 1));
     const accepting = model.perform(decideAcceptance, arrivalOf(plan), LOADED);
     accepting.next();

@@ -90,10 +90,10 @@ describe("a draft", () => {
 
   it("takes a reserved name at once, and an active one after the switch", () => {
     for (
-      const [partner, type] of [[ENTRIES.reserved, "propose"], [
-        ENTRIES.active,
-        "switch",
-      ]] as const
+      const [partner, type] of [
+        [ENTRIES.reserved, "propose"],
+        [ENTRIES.active, "switch"],
+      ] as const
     ) {
       const command = changes.promotion(accepted, partner);
       assertEquals(decide(accepted, { partner }), { type, command });
@@ -124,10 +124,13 @@ function generate(draw: Draw): EntryState {
       members: [1, 2, 3].filter(() => draw(8) > 0).map((id) =>
         memberOf(
           id,
-          pick(draw, [{}, {}, {}, { matchIndex: 0 }, {
-            state: "probe",
-            lastContactMs: 60_000,
-          }]),
+          pick(draw, [
+            {},
+            {},
+            {},
+            { matchIndex: 0 },
+            { state: "probe", lastContactMs: 60_000 },
+          ]),
         )
       ),
     });

@@ -39,10 +39,10 @@ describe("a storm of calls to a catalog", () => {
       assertEquals(await storm(600, create), [[REFUSED, 536], ["ok", 64]]);
       // Existing groups do not count.
       assertEquals(await storm(70, create), [["ok", 70]]);
-      assertEquals(await storm(70, (name) => catalog.delete(name, wait)), [[
-        REFUSED,
-        6,
-      ], ["ok", 64]]);
+      assertEquals(await storm(70, (name) => catalog.delete(name, wait)), [
+        [REFUSED, 6],
+        ["ok", 64],
+      ]);
       assertEquals([catalog.list().length, host.groups().length], [6, 7]);
     }));
 

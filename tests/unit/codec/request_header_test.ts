@@ -13,12 +13,19 @@ describe("the request header", () => {
   it("matches the golden bytes and round-trips", () => {
     const header = { member: 258, requestId: Number.MAX_SAFE_INTEGER };
     const entry = withRequestHeader(COMMAND, header);
-    assertEquals([...entry], [
-      0x50,
-      ...[0, 0, 0, 0, 0, 0, 1, 2],
-      ...[0, 0x1f, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff],
-      ...COMMAND,
-    ]);
+    assertEquals(
+      [...entry],
+      [0x50, ...[0, 0, 0, 0, 0, 0, 1, 2], ...[
+        0,
+        0x1f,
+        0xff,
+        0xff,
+        0xff,
+        0xff,
+        0xff,
+        0xff,
+      ], ...COMMAND],
+    );
     assertEquals(readRequestHeader(entry), header);
     assertEquals(withoutRequestHeader(entry), COMMAND);
   });

@@ -94,10 +94,10 @@ describe("the internals of a machine", () => {
   it("all pass through the test kit's wrapper, and see its clock", () => {
     const clocks = toClocks(OUTLINE) as MachineInternals;
     const fork = () => ({ execute: () => Date.now() });
-    const machine = setInternals({}, {
-      ...clocks,
-      effects: clocks.effects && { ...clocks.effects, fork },
-    });
+    const machine = setInternals(
+      {},
+      { ...clocks, effects: clocks.effects && { ...clocks.effects, fork } },
+    );
     const globals = { now: () => 0, wallNow: () => 7 };
     const wrapped = internalsOf(withVirtualGlobals(machine, globals));
     const clockless = [

@@ -56,10 +56,14 @@ describe("applyChange()", () => {
   });
 
   it("ends staging when the member is promoted or removed", () => {
-    const staged = after(THREE, [{ type: "addStaging", id: 4 }], [{
-      type: "addStaging",
-      id: 5,
-    }]);
+    const staged = after(
+      THREE,
+      [{ type: "addStaging", id: 4 }],
+      [{
+        type: "addStaging",
+        id: 5,
+      }],
+    );
     assertEquals([staged.learners, staged.staging], [[4, 5], [4, 5]]);
     const promoted = after(staged, [{ type: "addVoter", id: 4 }]);
     assertEquals([promoted.voters, promoted.staging], [[1, 2, 3, 4], [5]]);
@@ -88,9 +92,10 @@ describe("applyChange()", () => {
     assertEquals(leaving.removed, []);
     const gone = applyChange(leaving, LEAVE);
     checkConf(gone);
-    assertEquals([gone.addresses, gone.storageIds, gone.removed], [[], [], [
-      3,
-    ]]);
+    assertEquals(
+      [gone.addresses, gone.storageIds, gone.removed],
+      [[], [], [3]],
+    );
   });
 
   it("registers only one storage id for a member (H80)", () => {

@@ -247,9 +247,10 @@ describe("fast failover", () => {
 
   it("has no effect if fastFailover or checkQuorum is false", () => {
     for (
-      const config of [{ [PROFILE]: { fastFailover: false } }, {
-        checkQuorum: false,
-      }]
+      const config of [
+        { [PROFILE]: { fastFailover: false } },
+        { checkQuorum: false },
+      ]
     ) {
       const { cluster, heirs } = orphans(3, { config });
       for (const id of heirs) cluster.node(id).suspectLeader(1);

@@ -189,9 +189,9 @@ class World {
       network.heal();
       const victims = ADDRESSES.filter(() => clock.random() < 0.6);
       if (clock.random() < 0.3) network.partition(...victims.map((it) => [it]));
-      else {await Promise.all(victims.map((it) =>
-          this.objects.get(it)?.unload()
-        ));}
+      else {
+        await Promise.all(victims.map((it) => this.objects.get(it)?.unload()));
+      }
     }
     network.heal();
   }

@@ -186,11 +186,11 @@ describe("durableGroup", () => {
       locationHint: "weur",
     });
     for (
-      const [name, own, status] of [["weur-3", secret, 200], [
-        "registry",
-        secret,
-        404,
-      ], ["weur-2", "wrong", 403]] as const
+      const [name, own, status] of [
+        ["weur-3", secret, 200],
+        ["registry", secret, 404],
+        ["weur-2", "wrong", 403],
+      ] as const
     ) {
       assertEquals(
         (await fetch(upgrade(`https://w.example/raft/${name}`, own), env))

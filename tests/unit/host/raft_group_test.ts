@@ -210,10 +210,10 @@ describe("a group of three", () => {
       disk.fail = true;
       disk.release();
       await world.settle();
-      assertEquals([proposal().type, stopping().type], [
-        "rejected",
-        "resolved",
-      ]);
+      assertEquals(
+        [proposal().type, stopping().type],
+        ["rejected", "resolved"],
+      );
       const { ready, role, stopped } = member.status();
       assertEquals(stopped?.code, "storageFailed");
       assertEquals([ready, role], [false, "leader"]);

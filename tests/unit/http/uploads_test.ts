@@ -21,13 +21,16 @@ function createUploads() {
   async function upload(count: number, pauseMs: number): Promise<string> {
     let sent = 0;
     let taken = 0;
-    const body = new ReadableStream({
-      async pull(stream) {
-        if (sent++ === count) return stream.close();
-        await sleep(pauseMs);
-        stream.enqueue(CHUNK);
+    const body = new ReadableStream(
+      {
+        async pull(stream) {
+          if (sent++ === count) return stream.close();
+          await sleep(pauseMs);
+          stream.enqueue(CHUNK);
+        },
       },
-    }, { highWaterMark: 0 });
+      { highWaterMark: 0 },
+    );
     const bytes = count * CHUNK.length;
     const headers = { "content-length": `${bytes}` };
     const init = { method: "POST", headers, body, duplex: "half" };

@@ -93,10 +93,12 @@ describe("MachineRunner sessions", () => {
     const copy = start();
     await copy.restore(metaAt(3), inChunks(await snapshotOf(runner)));
     for (const each of [runner, copy]) {
-      const later: Spec[] = [["a", "a/5"], ["b", "b/0/1"], ["d", "a/6"], [
-        "e",
-        "b/1/3",
-      ]];
+      const later: Spec[] = [
+        ["a", "a/5"],
+        ["b", "b/0/1"],
+        ["d", "a/6"],
+        ["e", "b/1/3"],
+      ];
       assertEquals(brief(applyNow(each, ...later)), [
         "sessionExpired",
         "sessionExpired",
@@ -113,10 +115,12 @@ describe("MachineRunner sessions", () => {
       maxResultsPerClient: 2,
       maxResults: 3,
     });
-    const specs: Spec[] = [["a", "a/0"], ["a", "a/1"], ["a", "a/2"], [
-      "b",
-      "b/0",
-    ]];
+    const specs: Spec[] = [
+      ["a", "a/0"],
+      ["a", "a/1"],
+      ["a", "a/2"],
+      ["b", "b/0"],
+    ];
     const runner = start();
     applyNow(runner, ...specs, ["c", "c/0"]);
     const control = encodeControlEntry({ type: "limits", limits });

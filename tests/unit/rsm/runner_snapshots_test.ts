@@ -319,13 +319,11 @@ describe("MachineRunner snapshots", () => {
     const digest = 5_155_688_551_482_450;
     const frames = [
       ["balsa.sessions", 1, 6, 6, 6, false, [], 1, limitRow, 2, 0, null],
-      [1, [["d", -1, 6, false, 2], ["e", 1, 4, false, 0], [
-        "c\n0",
-        1,
-        3,
-        false,
-        0,
-      ]]],
+      [1, [
+        ["d", -1, 6, false, 2],
+        ["e", 1, 4, false, 0],
+        ["c\n0", 1, 3, false, 0],
+      ]],
       [2, [[2, digest, 5], [3, digest, 6]]],
       [3, [[5, result("5:d", 5)], [6, result("6:d", 6)]]],
       [4, runner.sessionChecksum(), 2],

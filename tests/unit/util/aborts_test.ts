@@ -15,10 +15,10 @@ describe("joinSignals()", () => {
     const released = joinSignals(controller.signal);
     released.release();
     controller.abort("late");
-    assertEquals([kept.signal.reason, released.signal.aborted], [
-      "late",
-      false,
-    ]);
+    assertEquals(
+      [kept.signal.reason, released.signal.aborted],
+      ["late", false],
+    );
   });
 
   it("stops listening once it has aborted, whatever the cause", () => {

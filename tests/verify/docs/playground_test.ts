@@ -179,10 +179,10 @@ describe("The playground", () => {
     NEEDS_BROWSER,
     async () => {
       for (
-        const [width, link] of [[1280, "scenario=figure8&t=1900"], [
-          340,
-          ELECTED,
-        ]] as const
+        const [width, link] of [
+          [1280, "scenario=figure8&t=1900"],
+          [340, ELECTED],
+        ] as const
       ) {
         await using page = await open(link);
         await page.setViewportSize({ width, height: 800 });

@@ -246,10 +246,13 @@ describe("parts of the search", () => {
 
   it("parseArguments() rejects wrong arguments", () => {
     for (
-      const words of [["--entries", "x"], ["--nonsense"], ["--terms"], [
-        "--change",
-        "everything",
-      ], ["--crashes", "64"]]
+      const words of [
+        ["--entries", "x"],
+        ["--nonsense"],
+        ["--terms"],
+        ["--change", "everything"],
+        ["--crashes", "64"],
+      ]
     ) assertThrows(() => parseArguments(words), TypeError);
     assertEquals(parseArguments(["--terms", "3"]).bounds?.terms, 3);
     assertEquals(parseArguments(["--seconds", "3"]).bounds, undefined);

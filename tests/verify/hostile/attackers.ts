@@ -438,10 +438,13 @@ async function sendRequest(
   const scheme = tls === undefined ? "http" : "https";
   const session = connect(`${scheme}://${address}`, tls?.credentials);
   session.on("error", () => {});
-  const stream = session.request({
-    ":method": pick(draw, ["GET", "POST", "PUT", "DELETE", "OPTIONS", "x"]),
-    ":path": pick(draw, [PATH, `${PATH}/`, "/", "//[", "*", "/%ff?%"]),
-  }, { endStream: false });
+  const stream = session.request(
+    {
+      ":method": pick(draw, ["GET", "POST", "PUT", "DELETE", "OPTIONS", "x"]),
+      ":path": pick(draw, [PATH, `${PATH}/`, "/", "//[", "*", "/%ff?%"]),
+    },
+    { endStream: false },
+  );
   await new Promise<void>((resolve) => {
     stream.once("end", resolve);
     session.once("close", resolve);

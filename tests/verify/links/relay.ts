@@ -109,7 +109,7 @@ function routeOf({ localPort, remotePort }: Socket, routes: Routes) {
   for (const [pid, route] of routes) {
     const isSocket = (name: string) =>
       unlessGone(() => readlinkSync(`/proc/${pid}/fd/${name}`)) ===
-        `socket:[${inode}]`;
+      `socket:[${inode}]`;
     if (unlessGone(() => readdirSync(`/proc/${pid}/fd`))?.some(isSocket)) {
       return route;
     }

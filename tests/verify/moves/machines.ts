@@ -117,10 +117,13 @@ export const MACHINES = {
   kv: defineKind(() => new KvMachine(), (member) => ({
     async count(writer, sequence) {
       const [key, value] = [`c${writer}`, Uint8Array.of()];
-      const { result } = await member.session(writer).propose({
-        type: "txn",
-        then: [{ type: "put", key, value }, { type: "get", key }],
-      }, { ...WRITE, sequence });
+      const { result } = await member.session(writer).propose(
+        {
+          type: "txn",
+          then: [{ type: "put", key, value }, { type: "get", key }],
+        },
+        { ...WRITE, sequence },
+      );
       ok(result.type === "txn" && result.results[1]?.type === "get");
       return result.results[1].item?.version ?? 0;
     },

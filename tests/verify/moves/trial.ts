@@ -380,7 +380,7 @@ export class Trial {
       const isComplete = summary?.blocks === this.#case.blocks &&
         writers.every(({ acks, id }) =>
           (summary.counts[id] ?? 0) >=
-            acks.filter((it) => this.#rankOf(it) < rank).length
+          acks.filter((it) => this.#rankOf(it) < rank).length
         );
       ok(isComplete, `${host.label} has shown ${JSON.stringify(summary)}`);
     }

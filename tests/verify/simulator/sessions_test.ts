@@ -100,19 +100,22 @@ describe("Simulated clients with sessions", () => {
     for (let seed = 1; seed <= 12 && repeated * resent === 0; seed++) {
       const coverage = new MarkCounter();
       const addActors = (world: World) => watchCoverage(world, coverage);
-      const { failure, marks } = await simulateWith({ addActors }, {
-        ...adding(),
-        checkHistory: checkSums,
-        seed,
-        overrides: {
-          ticks: 500,
-          members: 3,
-          groups: 1,
-          clients: { thinkMs: 200, leaderRate: 0 },
-          network: { duplicateProposals: true, duplicateRate: 0.3 },
-          sessions: OPTIONS,
+      const { failure, marks } = await simulateWith(
+        { addActors },
+        {
+          ...adding(),
+          checkHistory: checkSums,
+          seed,
+          overrides: {
+            ticks: 500,
+            members: 3,
+            groups: 1,
+            clients: { thinkMs: 200, leaderRate: 0 },
+            network: { duplicateProposals: true, duplicateRate: 0.3 },
+            sessions: OPTIONS,
+          },
         },
-      });
+      );
       assertEquals(failure, undefined, `seed ${seed}`);
       repeated += coverage.counts().proposalRepeated ?? 0;
       resent += marks.sessionResent ?? 0;

@@ -90,10 +90,10 @@ export class Bank {
     ) {
       const { order } = present(this.calls[Number(row["ref"])]);
       const [ref, source, target, amount] = order;
-      assertEquals([position, ...Object.values(row)], [
-        states.length,
-        ...order,
-      ]);
+      assertEquals(
+        [position, ...Object.values(row)],
+        [states.length, ...order],
+      );
       assert(!positions.has(ref), `Transfer ${ref} was applied twice`);
       positions.set(ref, states.length);
       states.push(

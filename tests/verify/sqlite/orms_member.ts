@@ -76,10 +76,10 @@ function callsOf(db: Database) {
     },
     async checkKysely() {
       const insert = kysely.insertInto("t").values({ n: 7 });
-      deepStrictEqual({ ...await insert.executeTakeFirst() }, {
-        insertId: 7n,
-        numInsertedOrUpdatedRows: 1n,
-      });
+      deepStrictEqual(
+        { ...await insert.executeTakeFirst() },
+        { insertId: 7n, numInsertedOrUpdatedRows: 1n },
+      );
       const failing = kysely.transaction().execute(async (tx) => {
         await tx.insertInto("t").values({ n: 8 }).execute();
         await tx.executeQuery(insert);
@@ -112,9 +112,10 @@ function createImportCalls(db: Database) {
         drizzle.run("DROP TABLE users"),
         drizzle.run("ALTER TABLE new RENAME TO users"),
       ]);
-      deepStrictEqual(await db.all("SELECT * FROM sessions"), [{ user: 9 }, {
-        user: 1,
-      }]);
+      deepStrictEqual(await db.all("SELECT * FROM sessions"), [
+        { user: 9 },
+        { user: 1 },
+      ]);
       await db.migrate(["PRAGMA foreign_keys = ON; DELETE FROM users"]);
       deepStrictEqual(await db.all("SELECT * FROM sessions"), [{ user: 9 }]);
       await db.run("DROP TABLE balsa_migrations");

@@ -129,16 +129,20 @@ function byName<T extends z.ZodMiniType>(
 }
 
 const RUN = synchronous<Handler<object>["run"]>();
-const HANDLER = z.strictObject({ input: z.optional(SCHEMA), run: RUN }, {
-  error: "an object such as { input, run }",
-});
+const HANDLER = z.strictObject(
+  { input: z.optional(SCHEMA), run: RUN },
+  { error: "an object such as { input, run }" },
+);
 
-const TASK = z.strictObject({
-  input: z.optional(SCHEMA),
-  report: z.optional(z.string()),
-  concurrency: z._default(wholeNumber(1, 1_024), 8),
-  timeoutMs: z._default(wholeNumber(), 30_000),
-}, { error: "an object such as { input, report }" });
+const TASK = z.strictObject(
+  {
+    input: z.optional(SCHEMA),
+    report: z.optional(z.string()),
+    concurrency: z._default(wholeNumber(1, 1_024), 8),
+    timeoutMs: z._default(wholeNumber(), 30_000),
+  },
+  { error: "an object such as { input, report }" },
+);
 
 const DEFINITION = z.strictObject({
   state: byName(z.unknown()),
@@ -167,9 +171,10 @@ const DEFINITION = z.strictObject({
   migrations: z._default(
     byName(
       z.catchall(
-        z.object({ $rename: z.optional(byName(z.string())) }, {
-          error: "an object",
-        }),
+        z.object(
+          { $rename: z.optional(byName(z.string())) },
+          { error: "an object" },
+        ),
         z.nullish(synchronous<(old: unknown, more: unknown) => unknown>()),
       ),
     ),

@@ -13,8 +13,13 @@ import { scaled } from "../../../support/effort.ts";
 import { drawFrom } from "../../../support/random.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
-const deno =
-  () => [process.execPath, "run", "-A", "--unstable-kv", "--no-config"];
+const deno = () => [
+  process.execPath,
+  "run",
+  "-A",
+  "--unstable-kv",
+  "--no-config",
+];
 const RUNTIMES = {
   "sqlite": [deno, () => [findBun()], () => ["node"]],
   "deno-kv": [deno],

@@ -59,10 +59,13 @@ describe("the dashboard", () => {
     } as const;
     const lines = await linesOf([failed(5), failed(6), taken, failed(8)]);
     // The paths of the server are not shown.
-    assertEachMentions(lines, ["started"], [/^Warning/, " 5.snapshot"], [
-      "taken",
-      7,
-    ], [/^Warning/, " 8.snapshot"]);
+    assertEachMentions(
+      lines,
+      ["started"],
+      [/^Warning/, " 5.snapshot"],
+      ["taken", 7],
+      [/^Warning/, " 8.snapshot"],
+    );
   });
 
   it("is a single page whose CSP allows only its own script, style and origin", async () => {

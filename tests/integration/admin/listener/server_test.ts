@@ -132,12 +132,10 @@ describe("startMember() with the option admin", () => {
     const directory = temporaryDirectory();
     mkdirSync(join(directory, "admin-token.tmp"));
     const { log, text } = recordLog();
-    await using member = await start({ listen }, {
-      id: 1,
-      log,
-      directory,
-      storage: undefined,
-    });
+    await using member = await start(
+      { listen },
+      { id: 1, log, directory, storage: undefined },
+    );
     await member.ready;
     assertMatch(text(), /`admin.token`.*only health checks/);
     assertMatch(await send(listen, "GET /readyz HTTP/1.1", LOCAL), /^\S+ 200/);
@@ -148,9 +146,12 @@ describe("startMember() with the option admin", () => {
     const listen = await freeAddress();
     const { log, text } = recordLog();
     for (
-      const options of [{ token: TOKEN }, { readToken: TOKEN }, {
-        insecure: true,
-      }, { listen: listen.replace("127.0.0.1", "0.0.0.0") }]
+      const options of [
+        { token: TOKEN },
+        { readToken: TOKEN },
+        { insecure: true },
+        { listen: listen.replace("127.0.0.1", "0.0.0.0") },
+      ]
     ) {
       const member = await start({ listen, ...options }, { id: 1, log });
       assertNotMatch(text(), new RegExp(`token|${TOKEN}`));
@@ -213,10 +214,10 @@ describe("startMember() with the option admin", () => {
     const listen = await freeAddress();
     const abort = new AbortController();
     const members = ["host-1:1", "host-2:1"];
-    const started = start({ listen, insecure: true }, {
-      members,
-      signal: abort.signal,
-    });
+    const started = start(
+      { listen, insecure: true },
+      { members, signal: abort.signal },
+    );
     const ask = () => send(listen, "GET /readyz HTTP/1.1", LOCAL);
     await until(async () => / 503 .*host-2:1/s.test(await ask()));
     abort.abort();

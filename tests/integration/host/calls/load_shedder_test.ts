@@ -97,21 +97,21 @@ describe("Sustained overload is shed", () => {
         commands: { work: { run: () => world.clock.skip(5) } },
       });
       const members = [1, 2, 3].map(memberAt);
-      const all = await world.value(Promise.all(members.map(({ id }) =>
-        world.place(id).host.startGroup({
-          group: 1,
-          id,
-          members,
-          machine: newMachine(),
-        })
-      )));
-      await world.until("all are ready", () =>
-        all.every((it) =>
-          it.status().ready
-        ));
-      const follower = present(all.find((it) =>
-        it.status().role !== "leader"
-      ));
+      const all = await world.value(
+        Promise.all(members.map(({ id }) =>
+          world.place(id).host.startGroup({
+            group: 1,
+            id,
+            members,
+            machine: newMachine(),
+          })
+        )),
+      );
+      await world.until(
+        "all are ready",
+        () => all.every((it) => it.status().ready),
+      );
+      const follower = present(all.find((it) => it.status().role !== "leader"));
       const call = () =>
         follower.commands.work(undefined, { timeoutMs: 2_000 });
       // The leader ends a batch by this clock, so it must see the handlers' cost.

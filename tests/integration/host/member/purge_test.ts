@@ -169,9 +169,10 @@ describe("After a purge", () => {
       leader.watch({ after: reader.items[0]?.cursor }),
     );
     await sleep(500);
-    assertEquals([reader.events, late.events], [["before", "after"], [
-      "after",
-    ]]);
+    assertEquals(
+      [reader.events, late.events],
+      [["before", "after"], ["after"]],
+    );
   });
 
   it("a KvMachine keeps no changes for a stalled watch, but a busy one goes on", () =>

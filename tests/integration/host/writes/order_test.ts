@@ -144,14 +144,14 @@ describe("the order of proposals", () => {
                     network.deliver();
                     clock.runScheduled();
                   }
-                  const leader = members.find((member) =>
-                    member.status().role === "leader"
-                  ) ?? group.leader;
+                  const leader =
+                    members.find((member) =>
+                      member.status().role === "leader"
+                    ) ?? group.leader;
                   if (fault === "isolate") {
                     isolate(world, leader);
                   } else if (fault === "lose") {
-                    network.drop = () =>
-                      true;
+                    network.drop = () => true;
                   } else watch(leader.transferLeadership());
                   await world.advance(fault === "isolate" ? 2_500 : 100);
                   network.drop = () => false;

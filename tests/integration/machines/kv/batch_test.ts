@@ -89,10 +89,10 @@ describe("KvMachine batch", () => {
     const write: KvSingleCommand = { type: "delete", key: "a" };
     const read: KvSingleCommand = {
       type: "txn",
-      then: [{ type: "put", key: "a", value: utf8("1") }, {
-        type: "get",
-        key: "big",
-      }],
+      then: [
+        { type: "put", key: "a", value: utf8("1") },
+        { type: "get", key: "big" },
+      ],
     };
     const commands = [write, read, read, write];
     const types = (commands: readonly KvSingleCommand[]) =>

@@ -132,13 +132,16 @@ describe("A lease", () => {
         assertInTime(await leader.ended(lease) - renewedAt, ttlMs);
         await follower?.ended(lease);
         const changes = follower?.machine.changesAfter(revision) ?? [];
-        assertEquals([...changes], [{
-          revision: revision + 1,
-          changes: [{ type: "delete", key: `${lease}` }, {
-            type: "delete",
-            key: "other",
+        assertEquals(
+          [...changes],
+          [{
+            revision: revision + 1,
+            changes: [
+              { type: "delete", key: `${lease}` },
+              { type: "delete", key: "other" },
+            ],
           }],
-        }]);
+        );
       }
     }));
 

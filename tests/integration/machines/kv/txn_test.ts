@@ -63,10 +63,11 @@ describe("a transaction", () => {
       { type: "delete", deleted: true },
       written,
     ]);
-    assertEquals(store.read("a", "b", "c"), [null, [utf8("2"), 2], [
-      utf8(""),
-      2,
-    ]]);
+    assertEquals(store.read("a", "b", "c"), [
+      null,
+      [utf8("2"), 2],
+      [utf8(""), 2],
+    ]);
     assertEquals(store.run(put("a", "")), { type: "put", revision: 3 });
   });
 

@@ -81,12 +81,15 @@ describe("KvMachine.watch()", () => {
       minLength: 1,
       maxLength: 3,
     });
-    const filter: fc.Arbitrary<KvWatchFilter> = fc.record({
-      key,
-      prefix: key,
-      range: fc.record({ key, end: fc.option(key) }),
-      locks: fc.boolean(),
-    }, { requiredKeys: [] });
+    const filter: fc.Arbitrary<KvWatchFilter> = fc.record(
+      {
+        key,
+        prefix: key,
+        range: fc.record({ key, end: fc.option(key) }),
+        locks: fc.boolean(),
+      },
+      { requiredKeys: [] },
+    );
     const command = fc.oneof(
       key.map(put),
       key.map((key) => ({ type: "delete", key } as const)),

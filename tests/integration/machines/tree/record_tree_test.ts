@@ -93,10 +93,13 @@ const plans: readonly KeyPlan[] = [
     draw: (random) =>
       toSortKey(
         String.fromCodePoint(
-          ...Array.from({ length: below(random, 4) }, () =>
-            [0, 65, 255, 256, 0xd7ff, 0xe000, 0xffff, 0x1f600][
-              below(random, 8)
-            ] ?? 0),
+          ...Array.from(
+            { length: below(random, 4) },
+            () =>
+              [0, 65, 255, 256, 0xd7ff, 0xe000, 0xffff, 0x1f600][
+                below(random, 8)
+              ] ?? 0,
+          ),
         ),
       ),
   },

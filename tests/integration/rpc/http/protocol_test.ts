@@ -179,9 +179,14 @@ describe("A client", () => {
         },
       ];
       const bodies = [
-        ...[null, 7, [], served, { results: [{ value: 1 }] }, {
-          results: [null],
-        }],
+        ...[
+          null,
+          7,
+          [],
+          served,
+          { results: [{ value: 1 }] },
+          { results: [null] },
+        ],
         ...[null, "a", [], [null, null]].map((results) => ({
           ...served,
           results,

@@ -38,15 +38,19 @@ describe("the server of the HTTP transport", () => {
       }),
     );
     const address = await freeAddress();
-    const server = await listenHttp2(parseAddress(address), {
-      tls: undefined,
-      clock: systemClock(),
-      handshakeTimeoutMs: 60_000,
-      maxConnections: 8,
-      maxHalfOpen: 8,
-      random: Math.random,
-      respond: (request, sender) => app.fetch(request, { sender }),
-    }, { refused() {} });
+    const server = await listenHttp2(
+      parseAddress(address),
+      {
+        tls: undefined,
+        clock: systemClock(),
+        handshakeTimeoutMs: 60_000,
+        maxConnections: 8,
+        maxHalfOpen: 8,
+        random: Math.random,
+        respond: (request, sender) => app.fetch(request, { sender }),
+      },
+      { refused() {} },
+    );
 
     const { session, status } = openStream(address);
     assertEquals(await status, 200);

@@ -157,9 +157,15 @@ for (const Transport of [TcpTransport, HttpTransport]) {
         "`tls`",
       );
       for (
-        const memberNames of [undefined, [], ["*"], [""], ["[a]"], ["a:9001"], [
-          "kv-*.test",
-        ]]
+        const memberNames of [
+          undefined,
+          [],
+          ["*"],
+          [""],
+          ["[a]"],
+          ["a:9001"],
+          ["kv-*.test"],
+        ]
       ) {
         const create = () => new Transport({ tls: HOSTS.host, memberNames });
         assertThrows(create, Error, "memberNames");

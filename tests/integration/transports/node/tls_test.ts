@@ -564,8 +564,10 @@ describe("Signature algorithms of certificates", () => {
     const problems = await problemsOf(SIGNED_WITH.pssWithLongSalt);
     const isNode = !("Deno" in globalThis || "Bun" in globalThis);
     if (isNode) assertEquals(problems, "");
-    else {assertIncludes(problems, [
+    else {
+      assertIncludes(problems, [
         "a TLS handshake with the certificate fails",
-      ]);}
+      ]);
+    }
   });
 });

@@ -134,10 +134,10 @@ describe("WebSocketChannel", () => {
     socket.dispatchEvent(new Event("close"));
     assertEquals(socket.readyState, 3);
     await assertRejects(() => writing);
-    assertEquals([await channel.read(), await channel.read()], [
-      new Uint8Array(3),
-      null,
-    ]);
+    assertEquals(
+      [await channel.read(), await channel.read()],
+      [new Uint8Array(3), null],
+    );
   });
 });
 

@@ -316,10 +316,13 @@ describe("the command line", () => {
 
   it("rejects missing, unknown and wrong arguments", () => {
     for (
-      const words of [[], ["a", "--level"], ["a", "--level=4"], ["a", "b"], [
-        "a",
-        "--fast",
-      ]]
+      const words of [
+        [],
+        ["a", "--level"],
+        ["a", "--level=4"],
+        ["a", "b"],
+        ["a", "--fast"],
+      ]
     ) {
       assertThrows(() => parseArguments(words), TypeError);
     }

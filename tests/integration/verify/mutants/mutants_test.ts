@@ -150,9 +150,10 @@ describe("planChecks()", () => {
   });
 
   it("skips the simulator for code that it never runs", () => {
-    assertEquals(plan("src/admin/a.ts", { tests: ["tests/unit/a_test.ts"] }), [[
-      "tests tests/unit/a_test.ts default",
-    ], ["tests tests/unit/a_test.ts full"]]);
+    assertEquals(plan("src/admin/a.ts", { tests: ["tests/unit/a_test.ts"] }), [
+      ["tests tests/unit/a_test.ts default"],
+      ["tests tests/unit/a_test.ts full"],
+    ]);
   });
 });
 

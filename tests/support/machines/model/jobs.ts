@@ -257,8 +257,8 @@ export class Jobs {
       // It is a suspect, or three of its name are quarantined, which pauses the others.
       this.#crashesOf(job) >= 2 ||
       [...this.#office.model.jobs.values()]
-          .filter((it) => it.name === job.name && this.#crashesOf(it) >= 3)
-          .length >= 3;
+        .filter((it) => it.name === job.name && this.#crashesOf(it) >= 3)
+        .length >= 3;
   }
 
   #crashesOf(job: Job): number {

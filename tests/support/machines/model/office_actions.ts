@@ -19,13 +19,16 @@ const maybe = <T>(value: fc.Arbitrary<T>) =>
 const digit = fc.nat(9);
 const prefix = fc.constantFrom("tenant", "tenant", "empty", "none");
 const behavior = fc.constantFrom(...BEHAVIORS);
-const DOC = fc.record({
-  id: digit,
-  rank: digit,
-  token: digit,
-  dueAt: digit.map((ms) => new Date(ms)),
-  text: fc.nat(300).map((length) => "x".repeat(length)),
-}, { requiredKeys: ["id", "rank", "text"] });
+const DOC = fc.record(
+  {
+    id: digit,
+    rank: digit,
+    token: digit,
+    dueAt: digit.map((ms) => new Date(ms)),
+    text: fc.nat(300).map((length) => "x".repeat(length)),
+  },
+  { requiredKeys: ["id", "rank", "text"] },
+);
 
 async function fill(it: Office, tenant: string, share = 1.1): Promise<void> {
   const doc = { rank: 0, text: "x".repeat(LARGE_TEXT) };

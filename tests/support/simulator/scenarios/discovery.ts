@@ -88,9 +88,11 @@ export class DiscoveryScenario implements Scenario {
       return this.#misplaced() ?? deployment.busy("the operator still waits");
     });
     if (this.#isStuck) deployment.marks.hit("waitedForQuorum");
-    else {this.deployment.spawnUser(() =>
+    else {
+      this.deployment.spawnUser(() =>
         this.#useAll(deployment.random.fork("last client"))
-      );}
+      );
+    }
     await deployment.runUntil(
       "progress",
       CONVERGENCE_MS,

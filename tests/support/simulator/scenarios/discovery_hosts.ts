@@ -367,8 +367,8 @@ export class DiscoveryHosts implements Fleet {
     const kept = keptMembers(this).map(({ id }) => id);
     return !this.hasLostQuorum && !this.#isChanging &&
       this.checks.conf?.addresses.every(({ address, id }) =>
-          address === except?.address || kept.includes(id)
-        ) === true;
+        address === except?.address || kept.includes(id)
+      ) === true;
   }
 
   /** Repeats a change on random members until it returns true. */

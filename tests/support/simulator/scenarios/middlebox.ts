@@ -291,9 +291,9 @@ export class MiddleboxScenario implements Scenario {
     // A host opens its data connection first.
     const kindOf = (connection: Connection) =>
       connection ===
-          open.find(({ from, to }) =>
-            from === connection.from && to === connection.to
-          )
+        open.find(({ from, to }) =>
+          from === connection.from && to === connection.to
+        )
         ? "data"
         : "control";
     const dead = new Set(

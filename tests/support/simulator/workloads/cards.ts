@@ -91,10 +91,10 @@ export function scanCards(
     const sorted = sortBy(name, rows).map(([key]) => key);
     const count = cards.index(name).count();
     if (isSame(listed, sorted) && count === rows.length) continue;
-    const [found, wanted] = describeBoth([count, listed], [
-      rows.length,
-      sorted,
-    ]);
+    const [found, wanted] = describeBoth(
+      [count, listed],
+      [rows.length, sorted],
+    );
     return `The index ${name} has ${found}, but a scan finds ${wanted}`;
   }
   return rows;

@@ -298,10 +298,10 @@ describe("a data member in a group with witnesses", () => {
 
   it("loses its vote only through a joint configuration", () => {
     const { cluster } = led({ conf: { voters: [1, 2, 3] } });
-    cluster.node(1).proposeConfChange({
-      transition: "simple",
-      steps: [{ type: "remove", id: 2 }],
-    }, { force: true });
+    cluster.node(1).proposeConfChange(
+      { transition: "simple", steps: [{ type: "remove", id: 2 }] },
+      { force: true },
+    );
     cluster.settle();
     assertEquals(cluster.node(1).conf.voters, [1, 2, 3]);
     cluster.drop = ({ type }) => type === "removed";

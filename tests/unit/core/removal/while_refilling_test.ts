@@ -52,10 +52,10 @@ function withHalfFilled(): { cluster: FakeHostCluster; time: Timeline } {
 describe("a member that has recovered only part of its lost log and has no leader (H80)", () => {
   it("learns of its removal without campaigning (§4.2.3, H79)", () => {
     const { cluster, time } = withHalfFilled();
-    cluster.node(1).proposeConfChange({
-      transition: "auto",
-      steps: [{ type: "remove", id: 3 }],
-    }, { force: true });
+    cluster.node(1).proposeConfChange(
+      { transition: "auto", steps: [{ type: "remove", id: 3 }] },
+      { force: true },
+    );
     time.pass(5);
     assertEquals(cluster.node(2).conf.voters, [1, 2]);
     cluster.network = [];

@@ -159,10 +159,10 @@ describe("a machine that forks", () => {
     }));
 
   for (
-    const [request, code] of [["bug", "machineFailed"], [
-      "5000",
-      "tooLarge",
-    ]] as const
+    const [request, code] of [
+      ["bug", "machineFailed"],
+      ["5000", "tooLarge"],
+    ] as const
   ) {
     it(`fails only its own call with ${code}, and forgets the writes of that call`, () =>
       withTrio(

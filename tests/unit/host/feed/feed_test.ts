@@ -191,15 +191,18 @@ describe("watch()", () => {
             group: copiesBytes ? 1 : 2,
             id: 1,
             members: [memberAt(1)],
-            machine: setInternals({
-              command: z.object({ list: z.array(z.instanceof(Uint8Array)) }),
-              apply: (
-                entries: readonly { command: { list: Uint8Array[] } }[],
-              ) => entries.map(({ command }) => void command.list.pop()),
-              query: () => null,
-              snapshot: () => new Journal().snapshot(),
-              restore: () => Promise.resolve(),
-            }, { copiesBytes }),
+            machine: setInternals(
+              {
+                command: z.object({ list: z.array(z.instanceof(Uint8Array)) }),
+                apply: (
+                  entries: readonly { command: { list: Uint8Array[] } }[],
+                ) => entries.map(({ command }) => void command.list.pop()),
+                query: () => null,
+                snapshot: () => new Journal().snapshot(),
+                restore: () => Promise.resolve(),
+              },
+              { copiesBytes },
+            ),
           }),
         );
         const feed = member.watch();
@@ -401,11 +404,14 @@ describe("the history of the change feed", () => {
         await write(world, leader, ["b c d"]);
         const [late, timely] = [new FeedReader(four), new FeedReader(three)];
         await world.settle();
-        assertEquals([late.state, timely.events], ["compacted", [
-          "b",
-          "c",
-          "d",
-        ]]);
+        assertEquals(
+          [late.state, timely.events],
+          ["compacted", [
+            "b",
+            "c",
+            "d",
+          ]],
+        );
       },
     ));
 

@@ -42,10 +42,11 @@ describe("explain()", () => {
         reason: why,
       });
       assertEquals(member.explain().serving, false);
-      assertEachMentions(member.explain().reasons, [
-        "bootstrap",
-        "members 2 and 3",
-      ], ["member 2", addressOf(2), "refused", why]);
+      assertEachMentions(
+        member.explain().reasons,
+        ["bootstrap", "members 2 and 3"],
+        ["member 2", addressOf(2), "refused", why],
+      );
     }));
 
   it("names a connected host that does not run the group", () =>
@@ -162,10 +163,11 @@ describe("explain()", () => {
       disk.hold = true;
       const proposal = watch(member.propose("a"));
       await world.advance(5_000);
-      assertEachMentions(member.explain().reasons, [1, "quorum"], [
-        "disk",
-        "member 1",
-      ]);
+      assertEachMentions(
+        member.explain().reasons,
+        [1, "quorum"],
+        ["disk", "member 1"],
+      );
       disk.release();
       await world.value(proposal);
       assertEquals(member.explain().reasons, []);

@@ -75,11 +75,11 @@ describe("explain() without a leader", () => {
           refused: false,
         });
       }
-      assertEachMentions(member.explain().reasons.slice(1), [
-        "member 2",
-        addressOf(2),
-        reason,
-      ], ["member 3", addressOf(3), reason]);
+      assertEachMentions(
+        member.explain().reasons.slice(1),
+        ["member 2", addressOf(2), reason],
+        ["member 3", addressOf(3), reason],
+      );
     }));
 });
 

@@ -203,10 +203,10 @@ describe("a leader under bursts of slow calls (H110)", () => {
         Array.from({ length: 2_000 }, () => member.propose("a", WAIT)),
       ));
       while (writes().type === "pending") await iterate(world);
-      assertEquals([writes().type, present(reads.at(-1))().type], [
-        "resolved",
-        "pending",
-      ]);
+      assertEquals(
+        [writes().type, present(reads.at(-1))().type],
+        ["resolved", "pending"],
+      );
     }));
 });
 

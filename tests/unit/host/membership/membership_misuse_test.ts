@@ -83,9 +83,10 @@ describe("a leader that gives up its vote", () => {
           members: INITIAL_MEMBERS,
         });
         const { term } = follower;
-        const change = leader.changeMembership({ [how]: [leader.id] }, {
-          forward: false,
-        });
+        const change = leader.changeMembership(
+          { [how]: [leader.id] },
+          { forward: false },
+        );
         assertEquals((await world.value(change)).conf.voters.length, 2);
         await world.until("another member leads", () => follower.term > term);
       }));

@@ -340,9 +340,10 @@ describe("changeMembership() on a follower", () => {
       const { follower: member } = await world.ledGroup();
       const other = [1, 2, 3].filter((id) => id !== member.id);
       const joint = await world.value(
-        member.changeMembership({ demote: other.slice(0, 1) }, {
-          leave: "explicit",
-        }),
+        member.changeMembership(
+          { demote: other.slice(0, 1) },
+          { leave: "explicit" },
+        ),
       );
       assertEquals(joint.conf.votersOutgoing, [1, 2, 3]);
       const { conf } = await world.value(member.leaveJoint());

@@ -27,10 +27,10 @@ describe("RaftHost", () => {
   it("returns a member only while it is running", async () => {
     const { host, start } = await startHost();
     const member = await start(7);
-    assertEquals([member.host === host, host.member(7) === member], [
-      true,
-      true,
-    ]);
+    assertEquals(
+      [member.host === host, host.member(7) === member],
+      [true, true],
+    );
     assertEquals(host.member(8), undefined);
     await member.stop();
     assertEquals(host.member(7), undefined);

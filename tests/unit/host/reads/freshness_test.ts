@@ -251,10 +251,10 @@ describe("GroupStatus.ready", () => {
         "the leader has changed",
         () => third?.status().leader === follower.id,
       );
-      assertEquals([follower.status().ready, third?.status().ready], [
-        false,
-        true,
-      ]);
+      assertEquals(
+        [follower.status().ready, third?.status().ready],
+        [false, true],
+      );
       world.network.drop = () => false;
     }));
 

@@ -63,8 +63,10 @@ describe("a lease read (thesis §6.4.1)", () => {
         const state = watch(leader.read(null, { ...LEASE, timeoutMs }));
         await world.settle();
         assertEquals(state().type, "pending");
-        await world.until("the read is rejected", () =>
-          state().type === "rejected");
+        await world.until(
+          "the read is rejected",
+          () => state().type === "rejected",
+        );
       })
     ));
 

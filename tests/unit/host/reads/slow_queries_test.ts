@@ -47,10 +47,10 @@ describe("a read with a slow query (H124)", () => {
         await world.settle();
         assertEquals([state().type, member.pendingCount], ["pending", 1]);
         await world.advance(1_000);
-        assertEquals([rejectionCode(state()), member.pendingCount], [
-          "timeout",
-          0,
-        ]);
+        assertEquals(
+          [rejectionCode(state()), member.pendingCount],
+          ["timeout", 0],
+        );
       }));
 
     it(`rejects at its deadline in a quiesced group: ${consistency}`, () =>
@@ -60,10 +60,10 @@ describe("a read with a slow query (H124)", () => {
         assertEquals(world.clock.timerCount, 0);
         const state = watch(member.read(null, { consistency, timeoutMs: 500 }));
         await world.advance(1_000);
-        assertEquals([rejectionCode(state()), member.pendingCount], [
-          "timeout",
-          0,
-        ]);
+        assertEquals(
+          [rejectionCode(state()), member.pendingCount],
+          ["timeout", 0],
+        );
         await world.advance(100 * TICK_MS);
         assertEquals(world.clock.timerCount, 0);
       }));
@@ -87,10 +87,10 @@ describe("a read with a slow query (H124)", () => {
         await world.settle();
         await world.value(member.stop());
         await world.settle();
-        assertEquals([rejectionCode(state()), member.pendingCount], [
-          "stopped",
-          0,
-        ]);
+        assertEquals(
+          [rejectionCode(state()), member.pendingCount],
+          ["stopped", 0],
+        );
       }));
   }
 });

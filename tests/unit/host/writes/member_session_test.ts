@@ -97,10 +97,10 @@ describe("MemberSession.propose()", () => {
       return Promise.reject(reason);
     };
     for (
-      const changes of [{
-        catchUp: reject,
-        status: () => ({ commitIndex: 0, ready: false }),
-      }, { propose: reject }]
+      const changes of [
+        { catchUp: reject, status: () => ({ commitIndex: 0, ready: false }) },
+        { propose: reject },
+      ]
     ) {
       const session = new MemberSession("a", contextWith(changes));
       const error = await session.propose("command", { signal })

@@ -156,9 +156,12 @@ describe("Proposals.applied()", () => {
     core.lead(1, 5);
     const far = [add(proposals), add(proposals), add(proposals)];
     proposals.flush();
-    proposals.applied([{ type: "noop", term: 2, index: 5 }], [{
-      type: "none",
-    }]);
+    proposals.applied(
+      [{ type: "noop", term: 2, index: 5 }],
+      [{
+        type: "none",
+      }],
+    );
     await microtasks();
     assertEquals(far.map((state) => state().type), [
       "pending",
@@ -176,9 +179,12 @@ describe("Proposals.applied()", () => {
     core.lead(2, 6);
     const waiting = add(proposals);
     proposals.flush();
-    proposals.applied([{ type: "noop", term: 2, index: 5 }], [{
-      type: "none",
-    }]);
+    proposals.applied(
+      [{ type: "noop", term: 2, index: 5 }],
+      [{
+        type: "none",
+      }],
+    );
     await microtasks();
     assertEquals(waiting().type, "pending");
     proposals.applied([entry(2, 6)], [result("yes")]);
@@ -234,10 +240,10 @@ describe("a forwarded request", () => {
     const { proposals, core, states } = forward();
     const first = requestEntry(1, 2, core.lastRequestId);
     proposals.applied([entry(1, 1), first], [result("other"), result("a")]);
-    proposals.applied([entry(1, 3), entry(2, 4)], [
-      result("b"),
-      result("next"),
-    ]);
+    proposals.applied(
+      [entry(1, 3), entry(2, 4)],
+      [result("b"), result("next")],
+    );
     await microtasks();
     assertEquals(states.map((state) => state()), [...RESOLVED]);
     assertEquals([proposals.forwardedCount, proposals.canFlush], [0, false]);
@@ -304,9 +310,12 @@ describe("a forwarded request", () => {
   > = {
     "a snapshot": (proposals) => proposals.installed({ term: 1, index: 5 }),
     "a witness": (proposals) =>
-      proposals.applied([{ type: "omitted", term: 1, index: 5 }], [{
-        type: "none",
-      }]),
+      proposals.applied(
+        [{ type: "omitted", term: 1, index: 5 }],
+        [{
+          type: "none",
+        }],
+      ),
   };
   for (const [what, skip] of Object.entries(skips)) {
     it(`has an unknown outcome if its entry may have been skipped: ${what} (H71, H102)`, async () => {
@@ -542,9 +551,10 @@ describe("a proposal whose caller has given up", () => {
       giveUp.abort();
       proposals.expire(1_000);
       assertEquals([proposals.pendingCount, countOf(proposals)], [0, 2]);
-      proposals.applied([requestEntry(1, 1, core.lastRequestId)], [
-        result("a"),
-      ]);
+      proposals.applied(
+        [requestEntry(1, 1, core.lastRequestId)],
+        [result("a")],
+      );
       proposals.expire(1_001);
       assertEquals(countOf(proposals), 1);
       proposals.applied([entry(1, 2)], [result("b")]);

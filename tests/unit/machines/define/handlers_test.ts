@@ -320,10 +320,10 @@ describe("a reference retained by a handler", () => {
         bytesIn(state)[0]?.fill(2);
         throw new HandlerError("undo");
       }, "undo");
-      assertEquals([machine.query(bytesIn), machine.command(bytesIn)], [
-        tags,
-        tags,
-      ]);
+      assertEquals(
+        [machine.query(bytesIn), machine.command(bytesIn)],
+        [tags, tags],
+      );
     }
   });
 

@@ -50,10 +50,13 @@ it("The watchdog can name the handlers, schemas and migrations of a machine", as
   } finally {
     getCallSlots().own = own;
   }
-  assertEquals([...names], [
-    "the input schema of add",
-    "add",
-    "migrations[2].users",
-    "the schema of state.users",
-  ]);
+  assertEquals(
+    [...names],
+    [
+      "the input schema of add",
+      "add",
+      "migrations[2].users",
+      "the schema of state.users",
+    ],
+  );
 });

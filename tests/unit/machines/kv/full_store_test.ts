@@ -80,9 +80,10 @@ describe("a KvMachine that runs out of room", () => {
     assertEquals(outcome, "unknown");
     assertEquals(cause, {
       type: "batch",
-      results: [{ type: "delete", revision: 3, deleted: true }, {
-        type: "full",
-      }],
+      results: [
+        { type: "delete", revision: 3, deleted: true },
+        { type: "full" },
+      ],
     });
   });
 });

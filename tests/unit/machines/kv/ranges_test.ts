@@ -126,11 +126,14 @@ describe("nested transactions of KvMachine", () => {
   it("check all conditions first, and share one revision", () => {
     const store = new Store();
     const value = utf8("x");
-    const result = store.txn({ type: "put", key: "a", value }, {
-      type: "txn",
-      if: [{ key: "a", exists: false }],
-      then: [{ type: "range", key: "a" }, { type: "put", key: "b", value }],
-    });
+    const result = store.txn(
+      { type: "put", key: "a", value },
+      {
+        type: "txn",
+        if: [{ key: "a", exists: false }],
+        then: [{ type: "range", key: "a" }, { type: "put", key: "b", value }],
+      },
+    );
     assert(result.type === "txn");
     const [, inner] = result.results;
     assert(inner?.type === "txn" && inner.succeeded);

@@ -51,9 +51,12 @@ describe("IoQueue", () => {
     ) {
       assertStrictEquals(await call, reported[0]);
     }
-    assertEquals([runs, reported.map(({ code }) => code)], [0, [
-      "storageFailed",
-    ]]);
+    assertEquals(
+      [runs, reported.map(({ code }) => code)],
+      [0, [
+        "storageFailed",
+      ]],
+    );
   });
 
   it("rejects the callers of a hung task on stop()", async () => {

@@ -147,12 +147,15 @@ describe("LinkTransport", () => {
       },
     };
     transport = new LinkTransport(sockets, resolveLinkOptions({}, clock));
-    await transport.start({ deployment: "tests", address: "a:1" }, {
-      receive: () => {},
-      snapshot: () => Promise.resolve(),
-      peerState: () => {},
-      refused: () => {},
-    });
+    await transport.start(
+      { deployment: "tests", address: "a:1" },
+      {
+        receive: () => {},
+        snapshot: () => Promise.resolve(),
+        peerState: () => {},
+        refused: () => {},
+      },
+    );
   });
   afterEach(() => transport.close());
 

@@ -190,10 +190,10 @@ describe("A host with a shared secret", () => {
       await host({ isOpen: true }),
     ];
     for (
-      const [from, to] of [[target, unknownPeer], [
-        unknownPeer,
-        target,
-      ]] as const
+      const [from, to] of [
+        [target, unknownPeer],
+        [unknownPeer, target],
+      ] as const
     ) {
       const reason = await rejection(from, to.address);
       assert(reason.includes("wrongSecret"), reason);

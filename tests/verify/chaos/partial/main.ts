@@ -48,11 +48,9 @@ const USAGE =
 
 --only selects setups, faults and roles, as in --only tcp,mtu,leader.
 ${
-    Object.entries(NAMES).map(([kind, all]) =>
-      `The ${kind}: ${all.join(", ")}.`
-    )
-      .join("\n")
-  }
+  Object.entries(NAMES).map(([kind, all]) => `The ${kind}: ${all.join(", ")}.`)
+    .join("\n")
+}
 --log prints the members' logs during each case.`;
 
 const { values } = parseArgs({

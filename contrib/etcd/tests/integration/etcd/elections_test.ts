@@ -26,10 +26,10 @@ async function assertFails(
   message: string,
 ): Promise<void> {
   const error = await assertRejects(() => call, CallError);
-  assertEquals([error.code, error.message], [
-    Status.FailedPrecondition,
-    message,
-  ]);
+  assertEquals(
+    [error.code, error.message],
+    [Status.FailedPrecondition, message],
+  );
 }
 
 describe("elections of EtcdServer", () => {

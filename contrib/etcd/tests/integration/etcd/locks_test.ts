@@ -154,9 +154,11 @@ describe("locks of EtcdServer", () => {
       assert(method?.type === "unary");
       await group.propose({ type: "grant", ttlMs: 60_000, lease: 7 });
       const acquire = (name: string, { signal }: AbortController) =>
-        method.respond(JSON_FORMAT, { name: btoa(name), lease: "7" }, {
-          signal,
-        });
+        method.respond(
+          JSON_FORMAT,
+          { name: btoa(name), lease: "7" },
+          { signal },
+        );
       await acquire("held", new AbortController());
       for (const name of ["held", "new"]) {
         const closing = new AbortController();

@@ -34,9 +34,10 @@ describe("the hash of the keys", () => {
         // Only an open-ended deletion may follow a write of the same key.
         () =>
           client.call(txn, {
-            success: [{ requestPut: { key: b } }, {
-              requestDeleteRange: { key: b, rangeEnd: Uint8Array.of(0) },
-            }],
+            success: [
+              { requestPut: { key: b } },
+              { requestDeleteRange: { key: b, rangeEnd: Uint8Array.of(0) } },
+            ],
           }),
       ];
       const hashes = new Map<number, number>();
@@ -135,9 +136,11 @@ describe("the maintenance calls of etcd clients", () => {
         ),
       ];
       for (const name of names) {
-        const call = client.call(rpc(name, "Empty", "Empty"), {}, {
-          token: "a",
-        });
+        const call = client.call(
+          rpc(name, "Empty", "Empty"),
+          {},
+          { token: "a" },
+        );
         assertEquals(
           await describeOutcome(call),
           `${Status.PermissionDenied} etcdserver: permission denied`,

@@ -48,10 +48,10 @@ describe("calls that require a leader", () => {
           headers: { "grpc-metadata-hasleader": "true" },
         },
       );
-      assertEquals([response.status, (await response.json()).code], [
-        503,
-        Status.Unavailable,
-      ]);
+      assertEquals(
+        [response.status, (await response.json()).code],
+        [503, Status.Unavailable],
+      );
       lenient?.send({ createRequest: { key, startRevision: 2 } });
       await lenient?.until((responses) => responses.length === 2);
       network.heal();

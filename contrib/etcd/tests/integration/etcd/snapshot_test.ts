@@ -138,22 +138,22 @@ describe("A snapshot for etcdctl", () => {
         const view = new DataView(key.buffer, key.byteOffset);
         return [Number(view.getBigUint64(0)), Number(view.getBigUint64(9))];
       });
-      assertEquals(revisions.slice(-3), [[10_000, 0], [10_001, 0], [
-        10_001,
-        1,
-      ]]);
-      const [first, last] = [items.at(-2), items.at(-1)];
-      assertEquals([first?.version, first?.lease, first?.createRevision], [
-        2,
-        1,
-        1,
+      assertEquals(revisions.slice(-3), [
+        [10_000, 0],
+        [10_001, 0],
+        [10_001, 1],
       ]);
+      const [first, last] = [items.at(-2), items.at(-1)];
+      assertEquals(
+        [first?.version, first?.lease, first?.createRevision],
+        [2, 1, 1],
+      );
       assertEquals(last?.value, large);
       const leases = database.bucket("lease");
-      assertEquals(leases.map(([, value]) => decode("Lease", value)), [{
-        id: 1,
-        ttl: 91,
-      }, { id: -1, ttl: 5_000 }]);
+      assertEquals(leases.map(([, value]) => decode("Lease", value)), [
+        { id: 1, ttl: 91 },
+        { id: -1, ttl: 5_000 },
+      ]);
       const compacted = database.bucket("meta").at(-1)?.[0];
       assertEquals(decoder.decode(compacted), "finishedCompactRev");
     }));

@@ -330,11 +330,14 @@ export class Scenario {
 
   async #serverWatches(): Promise<void> {
     assert(this.#cacheFills.length > 0, "The metric is missing");
-    assertEquals({
-      fills: await this.#plane.cacheFills(),
-      log: (await Deno.readTextFile(this.#plane.apiServerLog)).split("\n")
-        .filter((line) => WATCH_ENDED.test(line)),
-    }, { fills: this.#cacheFills, log: [] });
+    assertEquals(
+      {
+        fills: await this.#plane.cacheFills(),
+        log: (await Deno.readTextFile(this.#plane.apiServerLog)).split("\n")
+          .filter((line) => WATCH_ENDED.test(line)),
+      },
+      { fills: this.#cacheFills, log: [] },
+    );
   }
 }
 

@@ -43,10 +43,10 @@ it("a server refuses to start if its open file limit is too low", async (t) => {
 });
 
 for (
-  const [what, sent] of [["idle connections", ""], [
-    "half-sent requests",
-    HALF_BODY,
-  ]] as const
+  const [what, sent] of [
+    ["idle connections", ""],
+    ["half-sent requests", HALF_BODY],
+  ] as const
 ) {
   it(`a server that may open only 128 files accepts writes despite 300 ${what} per port`, async (t) => {
     // Small segments and frequent snapshots make the member open files often.

@@ -408,10 +408,11 @@ describe("serve", () => {
   it("exits with 4 if an address is in use", async () => {
     const [http = 0, raft = 0, etcd = 0] = await freePorts(3);
     const args = [...alone(http, raft, "busy"), `--etcd=127.0.0.1:${etcd}`];
-    const cases = [[http, "HTTP"], [raft, "--raft-listen"], [
-      etcd,
-      "etcd clients",
-    ]] as const;
+    const cases = [
+      [http, "HTTP"],
+      [raft, "--raft-listen"],
+      [etcd, "etcd clients"],
+    ] as const;
     for (const [port, what] of cases) {
       const free = await occupy(port);
       try {

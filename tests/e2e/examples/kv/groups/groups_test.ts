@@ -97,10 +97,10 @@ describe("groups of the key-value example", () => {
     const created = await call(1, "POST", "/groups", '{"group":7}');
     assertEquals(created.status, 201, created.text);
     const again = await call(2, "POST", "/groups", '{"group":7}');
-    assertEquals([again.status, again.text.includes("groupExists")], [
-      409,
-      true,
-    ]);
+    assertEquals(
+      [again.status, again.text.includes("groupExists")],
+      [409, true],
+    );
     await put(2, 7, "seven");
     assertEquals(await get(3, 7), "seven");
     assertEquals((await call(3, "GET", "/kv/a")).status, 404);

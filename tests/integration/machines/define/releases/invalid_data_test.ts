@@ -144,10 +144,10 @@ describe("a migration", () => {
       assertEquals(leader.check(), undefined);
       leader.runAllDue();
     }
-    assertEquals([leader.ask("get", "prices"), leader.ask("get", "fees")], [
-      700,
-      700,
-    ]);
+    assertEquals(
+      [leader.ask("get", "prices"), leader.ask("get", "fees")],
+      [700, 700],
+    );
   });
 
   it("is refused for a forgotten property, even if other rows drop it on purpose", async () => {

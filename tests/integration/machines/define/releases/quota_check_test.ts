@@ -227,9 +227,10 @@ describe("a release that would grow the state past the quota", () => {
         await using old = await start({}, {});
         for (const member of old.groups) await member.commands.add();
       }
-      await using next = await start({ padding: 900_000 }, {
-        padding: 900_000,
-      });
+      await using next = await start(
+        { padding: 900_000 },
+        { padding: 900_000 },
+      );
       assertEquals(next.groups.filter(refusalOf).length, 1);
       await next.groups.find((it) => !refusalOf(it))?.commands.keep(0);
       await sleep(5_000);

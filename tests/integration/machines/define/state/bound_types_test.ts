@@ -228,10 +228,15 @@ describe("A bound of the right type", () => {
     const key = z.tuple([z.string().min(1), z.int().min(1)]);
     for (const schema of [key, opaque(key), undefined]) {
       const { read } = startKeys(schema, [["a", 1], ["a", 2]]);
-      const ends = [[], [""], ["a"], ["a", 0], ["a", 1.5], ["a", 1, "x"], [
-        "a",
-        Infinity,
-      ]];
+      const ends = [
+        [],
+        [""],
+        ["a"],
+        ["a", 0],
+        ["a", 1.5],
+        ["a", 1, "x"],
+        ["a", Infinity],
+      ];
       assert.deepEqual(
         read((rows) => ends.map((to) => rows.count({ prefix: [], to }))),
         [0, 0, 0, 0, 1, 1, 2],
@@ -250,10 +255,13 @@ describe("A bound of the right type", () => {
     for (const type of parts) {
       for (const wrap of [KINDS.zod, opaque]) {
         for (
-          const [stored, bounds] of [[1, ["", "4"]], ["4", [
-            0,
-            Infinity,
-          ]]] as const
+          const [stored, bounds] of [
+            [1, ["", "4"]],
+            ["4", [
+              0,
+              Infinity,
+            ]],
+          ] as const
         ) {
           const table = new Table({
             key: wrap(z.tuple([type])),

@@ -214,10 +214,11 @@ describe("The cursor of an index", () => {
   it("cannot be any other value, even in a range that selects nothing", async () => {
     const leader = startWith(ENTRIES);
     const other = fc.oneof(fc.constantFrom("test", "", null), fc.string(), key);
-    const range = fc.constantFrom({}, { prefix: [null] }, {
-      from: [2],
-      to: [1],
-    });
+    const range = fc.constantFrom(
+      {},
+      { prefix: [null] },
+      { from: [2], to: [1] },
+    );
     await property(fc.property(other, range, (after, range) => {
       assert.throws(
         () => read(leader, { index: "main", range }, after),

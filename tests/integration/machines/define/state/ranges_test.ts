@@ -93,10 +93,10 @@ describe("A range", () => {
       assertEquals([...byExpiry.keys({ to: [1] })], [["bolt", 0]]);
       // @ts-expect-error This can never match
       assertEquals(byExpiry.count({ prefix: [undefined] }), 0);
-      assertEquals([...byExpiry.keys({ limit: 2 })], [["acme", 0], [
-        "acme",
-        1,
-      ]]);
+      assertEquals(
+        [...byExpiry.keys({ limit: 2 })],
+        [["acme", 0], ["acme", 1]],
+      );
     }));
 
   it("is not deleted if a missing input has widened it", () =>

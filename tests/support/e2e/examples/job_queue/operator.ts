@@ -109,10 +109,17 @@ export class Operator {
     const members = servers.members.map(({ address }) => address).join();
     for (const server of servers.members) {
       rmSync(server.data, { recursive: true, force: true });
-      await this.#must([
-        ...["restore", file, "--data", server.data, "--deployment", deployment],
-        ...["--members", members, "--address", server.address],
-      ], []);
+      await this.#must(
+        [...[
+          "restore",
+          file,
+          "--data",
+          server.data,
+          "--deployment",
+          deployment,
+        ], ...["--members", members, "--address", server.address]],
+        [],
+      );
       servers.start(server);
     }
     await this.settle();

@@ -388,10 +388,11 @@ export class Jobs {
       return role !== "voter" ||
         member?.status().stopped?.code === "machineFailed" ||
         member?.status().leader === null;
-    }) && site.servers.some((server) =>
-      site.cluster.catalogOf(server)?.get(this.#name)?.status().stopped
-        ?.code === "machineFailed"
-    );
+    }) &&
+      site.servers.some((server) =>
+        site.cluster.catalogOf(server)?.get(this.#name)?.status().stopped
+          ?.code === "machineFailed"
+      );
     return hasFailed && !this.#world.hasFaults ? entry.group : undefined;
   }
 

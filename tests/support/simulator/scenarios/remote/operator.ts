@@ -152,15 +152,17 @@ export class Operator {
             if (member) return await readChunks(await member.backup(WAIT));
             throw new RaftError("unknownGroup", "It does not run here");
           });
-          await this.#call(to, (_, { moves }) =>
-            present(moves).receive(GROUP_NAME, plan, {
-              ...WAIT,
-              backup: toStream(chunks),
-            }));
+          await this.#call(
+            to,
+            (_, { moves }) =>
+              present(moves).receive(GROUP_NAME, plan, {
+                ...WAIT,
+                backup: toStream(chunks),
+              }),
+          );
         },
         progress: () => {},
-        sleep: (ms) =>
-          deployment.sleep(ms),
+        sleep: (ms) => deployment.sleep(ms),
       })
     );
     if (!isPrompt) await this.#pause(1_000);

@@ -110,9 +110,12 @@ for (const role of ["leader", "follower"] as const) {
       }, { limits: { maxEntryBytes: 4_096 } }));
 
     for (
-      const [limit, cost] of [["time", { ms: 3 }], ["size", {
-        bytes: 900,
-      }]] as const
+      const [limit, cost] of [
+        ["time", { ms: 3 }],
+        ["size", {
+          bytes: 900,
+        }],
+      ] as const
     ) {
       it(`keep their order when batches are cut for ${limit}`, () =>
         withTrio(newJournal, async ({ trio, world, [role]: member }) => {

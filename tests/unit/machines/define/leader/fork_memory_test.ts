@@ -20,11 +20,10 @@ const newMachine = defineMachine({
 
 describe("the fork of a leader", () => {
   for (
-    const [name, lag, length] of [["idle", 0, 2_000], [
-      "never idle",
-      1,
-      100_000,
-    ]] as const
+    const [name, lag, length] of [
+      ["idle", 0, 2_000],
+      ["never idle", 1, 100_000],
+    ] as const
   ) {
     it(`frees overwritten rows if it is ${name}`, async () => {
       const machine = newMachine();

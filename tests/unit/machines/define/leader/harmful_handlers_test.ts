@@ -111,10 +111,10 @@ describe("a timer that takes its leader down", () => {
       group.isFixed = true;
       clock.now += HOUR_MS;
       group.drain();
-      assertEquals([leader.events, listQuarantined(leader)], [
-        ["a", "b", "bad"],
-        [],
-      ]);
+      assertEquals(
+        [leader.events, listQuarantined(leader)],
+        [["a", "b", "bad"], []],
+      );
     }));
 
   it("counts a crash as a failure", () =>

@@ -192,10 +192,10 @@ describe("A task", () => {
       worker.call("startOthers");
       await worker.advance();
       await worker.advance(4_999);
-      assertEquals([worker.calls, worker.ask("rings")], [
-        ["a1", "b1", "ping"],
-        1,
-      ]);
+      assertEquals(
+        [worker.calls, worker.ask("rings")],
+        [["a1", "b1", "ping"], 1],
+      );
       await worker.advance(1);
       assertEquals(worker.events, ["ok"]);
       assertEquals(worker.contexts[0]?.signal.reason.name, "TimeoutError");

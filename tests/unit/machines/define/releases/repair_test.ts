@@ -53,10 +53,10 @@ describe("a repair", () => {
     assertMentions(present(leader.check()), `balsa data links '--key="a"'`);
     assertRefused(leader, setFirst(leader, { url: "worse" }), "invalidRepair");
     leader.call(REPAIR, setFirst(leader, GOOD));
-    assertEquals([leader.check(), hooksOf(leader.machine).versions().stored], [
-      undefined,
-      1,
-    ]);
+    assertEquals(
+      [leader.check(), hooksOf(leader.machine).versions().stored],
+      [undefined, 1],
+    );
     leader.runAllDue();
     assertEquals(leader.ask("get", "a"), MIGRATED);
   });
@@ -81,10 +81,10 @@ describe("a repair", () => {
     assertMentions(leader.problems.join(), "stuck", "balsa data links");
     leader.call(REPAIR, setFirst(leader, GOOD));
     leader.runAllDue();
-    assertEquals([leader.problems, hooksOf(leader.machine).versions().oldest], [
-      [],
-      2,
-    ]);
+    assertEquals(
+      [leader.problems, hooksOf(leader.machine).versions().oldest],
+      [[], 2],
+    );
     assertEquals(leader.ask("get", "a"), MIGRATED);
   });
 

@@ -278,11 +278,10 @@ describe("a random initial value", () => {
     const reply = leader.machine.query({ name: "all" });
     const { input } = Object(hooksOf(leader.machine).prerequisiteOf(reply));
     const [[name, key, value]] = input.pins;
-    const broken = [[name, "sversions\0", value], [
-      name,
-      key,
-      value.subarray(0, 3),
-    ]];
+    const broken = [
+      [name, "sversions\0", value],
+      [name, key, value.subarray(0, 3)],
+    ];
     for (const pin of broken) {
       const call = () => leader.call(REPAIR, { action: "pin", pins: [pin] });
       assertCode(assertThrows(call), "invalidRepair");

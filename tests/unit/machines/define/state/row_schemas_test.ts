@@ -122,12 +122,16 @@ describe("a table with schemas", () => {
 
   it("validates the rows from $fields in their final form", async () => {
     const adding = (count: number) =>
-      release(COUNT, {
-        $fields(fields, { b }) {
-          b.set(0, count);
-          return fields;
+      release(
+        COUNT,
+        {
+          $fields(fields, { b }) {
+            b.set(0, count);
+            return fields;
+          },
         },
-      }, { b: (count) => ({ count }) });
+        { b: (count) => ({ count }) },
+      );
     const leader = leaderWith([{ count: 1 }]);
     await assertRefused(leader, adding(-1), "row at state.b[0]");
     await leader.restart(adding(2));
@@ -230,29 +234,36 @@ describe("renaming a table", () => {
   const cases: Record<string, [Step[], string[][]]> = {
     "replaces a table that is deleted": [[{ $rename, b: null }], [[], ["a"]]],
     "combines with row migrations before, in and after its version": [
-      [{ a: append("2"), b: null }, { $rename, b: append("3") }, {
-        a: append("!"),
-        b: append("4"),
-      }],
+      [
+        { a: append("2"), b: null },
+        { $rename, b: append("3") },
+        { a: append("!"), b: append("4") },
+      ],
       [[], ["a234"]],
     ],
-    "frees the old name": [[{ $rename, b: null, ...insert("a") }], [["new"], [
-      "a",
-    ]]],
-    "shows the new name to an earlier $fields": [[insert("b"), {
-      $rename,
-      b: null,
-    }], [[], ["a", "new"]]],
-    "swaps two tables over several versions": [
-      [{ $rename: { b: "c" }, c: append("2") }, { $rename }, {
-        $rename: { c: "a" },
+    "frees the old name": [
+      [{ $rename, b: null, ...insert("a") }],
+      [["new"], ["a"]],
+    ],
+    "shows the new name to an earlier $fields": [
+      [insert("b"), {
+        $rename,
+        b: null,
       }],
+      [[], ["a", "new"]],
+    ],
+    "swaps two tables over several versions": [
+      [
+        { $rename: { b: "c" }, c: append("2") },
+        { $rename },
+        { $rename: { c: "a" } },
+      ],
       [["b2"], ["a"]],
     ],
-    "does not revive deleted rows": [[{ a: null, b: null }, { $rename }], [
-      [],
-      [],
-    ]],
+    "does not revive deleted rows": [
+      [{ a: null, b: null }, { $rename }],
+      [[], []],
+    ],
   };
   for (const [name, [steps, expected]] of Object.entries(cases)) {
     it(name, async () => {
@@ -288,10 +299,13 @@ describe("renaming a table", () => {
 
   it("refuses unknown, ambiguous and internal names", () => {
     for (
-      const $rename of [{ a: "c" }, { a: "a" }, { a: "b", b: "a" }, {
-        a: "b",
-        c: "b",
-      }, { $meta: "a" }] as Record<string, string>[]
+      const $rename of [
+        { a: "c" },
+        { a: "a" },
+        { a: "b", b: "a" },
+        { a: "b", c: "b" },
+        { $meta: "a" },
+      ] as Record<string, string>[]
     ) {
       assertThrows(() => release(ANY, { $rename }), RangeError);
     }

@@ -228,11 +228,10 @@ describe("SnapshotStore", () => {
     );
     disk.put(PATH, other);
     const error = await assertRejects(() => openOn(disk), RaftError);
-    assertEquals([error.code, error.file, error.offset], [
-      "unsupportedFormat",
-      PATH,
-      0,
-    ]);
+    assertEquals(
+      [error.code, error.file, error.offset],
+      ["unsupportedFormat", PATH, 0],
+    );
     assertEquals(disk.get(PATH), other);
     assertEquals(disk.openCount, 0);
   });
