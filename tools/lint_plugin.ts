@@ -85,7 +85,6 @@ const messageMatchers: Readonly<Record<string, readonly string[]>> = {
   "src/cli/program.ts": ["refusal"],
   // These escape a text, or hide its paths, keys or numbers, whatever it says.
   "src/admin/dashboard/report.ts": ["withoutFolders"],
-  "src/machines/define/problems.ts": ["exceededLimit"],
   "src/simulator/shrink.ts": ["withoutNumbers"],
   "src/simulator/world/handlers.ts": ["#record"],
   "src/util/log.ts": ["toLogSink"],

@@ -35,6 +35,13 @@ export const MAX_INPUT_VALUES = 10_000;
 /** Smaller parts are cheaper to measure again than to remember. */
 const MIN_REMEMBERED_BYTES = 16_384;
 
+/**
+ * Names a value, such as `state.jobs[7]`.
+ *
+ * @param keyText Stands in for the key of a row.
+ */
+export type DescribeValue = (keyText?: string) => string;
+
 export class TooLargeError extends RangeError {
   static {
     brandClass(this, "TooLargeError");
@@ -45,8 +52,8 @@ export class TooLargeError extends RangeError {
   readonly excess: string;
   /** Like `excess`, where the limit in bytes is that of an entry. */
   readonly entryExcess: string;
-  /** Names the value, such as `state.jobs[7]`, if it is too large by itself. */
-  subject: string | undefined;
+  /** Names the value, if it is too large by itself. */
+  describe: DescribeValue | undefined;
 
   constructor(found: number, most: number, unit: "bytes" | "values" = "bytes") {
     const excess = unit === "bytes"

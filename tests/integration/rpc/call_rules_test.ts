@@ -8,6 +8,7 @@ import { rpcApp } from "../../../src/rpc/mod.ts";
 import { startTestCluster } from "../../../src/testing/mod.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { tutorialFile } from "../../support/e2e/docs/tutorial.ts";
+import { trickyTexts } from "../../support/tricky_text.ts";
 import { withVirtualTime } from "../../support/host/virtual_time.ts";
 
 const SECRET = "secret";
@@ -141,10 +142,8 @@ describe("A call", () => {
   test("fails without quoting stored keys or values", async ({ client, member }) => {
     const { commands } = client();
     const texts = [
-      SECRET,
-      `"] has ${SECRET}`,
-      `\n\u2028${SECRET}`,
       SECRET.repeat(170),
+      ...await trickyTexts(SECRET, 6),
     ];
     for (const text of texts) {
       for (const key of [text, ["]", text] as [string, string]]) {

@@ -16,15 +16,16 @@ const PUBLIC_MESSAGE = Symbol("publicMessage");
  * tables, indexes, types and limits, but no key, value or path within a value.
  */
 export function usageError(message: string, Class = TypeError): Error {
-  return publish(new Class(message), message);
+  return withPublicMessage(new Class(message), message);
 }
 
 /** Gives remote callers a summary in place of a message that quotes data. */
 export function withSummary<E>(error: E, summary: string): E {
-  return publish(error, `${summary}. See the server's log`);
+  return withPublicMessage(error, `${summary}. See the server's log`);
 }
 
-function publish<E>(error: E, value: string): E {
+/** Gives callers another text in place of a message that quotes data. */
+export function withPublicMessage<E>(error: E, value: string): E {
   return Object.defineProperty(error, PUBLIC_MESSAGE, { value });
 }
 

@@ -11,6 +11,7 @@ import {
 } from "../../../codec/cbor_writer.ts";
 import { findLoss, hasExtraProperties } from "../../../codec/value_loss.ts";
 import {
+  type DescribeValue,
   MAX_VALUES,
   SizeMeter,
   TooLargeError,
@@ -41,7 +42,7 @@ function toMeter(limit: SizeLimit): SizeMeter {
  */
 export function encodeBorrowed(
   value: unknown,
-  describe: () => string,
+  describe: DescribeValue,
   limit: SizeLimit,
 ): Uint8Array {
   try {
@@ -51,10 +52,10 @@ export function encodeBorrowed(
   }
 }
 
-function explain(cause: unknown, describe: () => string): unknown {
+function explain(cause: unknown, describe: DescribeValue): unknown {
   if (cause instanceof TooLargeError) {
-    cause.subject = describe();
-    cause.message = `${cause.subject} has ${cause.excess}`;
+    cause.describe = describe;
+    cause.message = `${describe()} has ${cause.excess}`;
   }
   if (!(cause instanceof NotPlainError)) return cause;
   const { path, what } = cause;
