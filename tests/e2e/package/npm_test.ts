@@ -28,13 +28,14 @@ const IMPORTS = [...readEntryPoints().keys()]
   .filter((specifier) => specifier !== "@balsa/raft/cli");
 
 /**
- * Uses the library next to cbor-x, whose decoding of bigints it has changed.
+ * Uses the library next to cbor-x, whose limits and tags it has changed.
  * Prints what the library and cbor-x decode, and the globals that were added.
  */
 const PROGRAM = `
-import { addExtension, decode } from "cbor-x";
+import { addExtension, decode, setSizeLimits } from "cbor-x";
 import * as z from "zod";
 addExtension({ tag: 2, decode: () => "own" });
+setSizeLimits({ maxArraySize: 1, maxMapSize: 1, maxObjectSize: 1 });
 // Node loads some of its own globals at their first use.
 void [Request, Response];
 const before = new Set(Reflect.ownKeys(globalThis));
@@ -56,11 +57,11 @@ const group = await host.startGroup({
   id: 1,
   members: [{ id: 1, address: "a:1" }],
   machine: defineMachine({
-    state: { total: 40 },
-    commands: { add: { input: z.int(), run: (state, n) => state.total += n } },
+    state: { total: 40n },
+    commands: { add: { input: z.bigint(), run: (state, n) => state.total += n } },
   })(),
 });
-const result = await group.commands.add(2);
+const result = Number(await group.commands.add(2n));
 const { adminApp } = await import("@balsa/raft/admin");
 const page = await (await adminApp(group, { insecure: true }).request("/")).text();
 if (!page.includes("/dashboard/stream")) throw new Error(page);

@@ -1,8 +1,14 @@
 /**
- * Sets up a build of cbor-x to read what `CborWriter` writes.
+ * Sets up cbor-x to read what `CborWriter` writes.
+ *
+ * Each build of cbor-x keeps its size limits and its tags in module variables.
+ * `decode-no-eval` shares none of them with the entry point `cbor-x`, which an
+ * application may configure. It also does not probe for `eval`, which a page's
+ * Content Security Policy would report.
  *
  * @module
  */
+import { addExtension, Decoder } from "cbor-x/decode-no-eval";
 import { toHex, viewOf } from "../util/bytes.ts";
 import { fromCodeUnits } from "../util/utf8_text.ts";
 import {
@@ -11,22 +17,22 @@ import {
   RAW_TEXT_TAG,
 } from "./cbor_writer.ts";
 
-export const DECODER_OPTIONS = {
-  useRecords: false,
-  mapsAsObjects: true,
-  int64AsNumber: true,
-} as const;
+export type { Decoder };
 
-/**
- * Registers only decoders. The types also require `Class` and `encode`, but those
- * would affect every cbor-x encoder in the process.
- */
-export function addPrivateTags(addExtension: (extension: never) => void): void {
+/** With `copyBuffers`, byte fields are copies instead of views of the input. */
+export function createDecoder(options: { copyBuffers: boolean }): Decoder {
+  // The types also require `Class` and `encode`, but this build has no encoder.
   const add = (tag: number, decode: (content: never) => unknown) =>
     addExtension({ tag, decode } as never);
   add(RAW_TEXT_TAG, rawText);
   add(LONG_BIGINT_TAG, longBigint);
   add(NULL_PROTOTYPE_TAG, (object) => Object.setPrototypeOf(object, null));
+  return new Decoder({
+    ...options,
+    useRecords: false,
+    mapsAsObjects: true,
+    int64AsNumber: true,
+  });
 }
 
 /** Decodes a sign byte, followed by the content of a standard bigint. */
