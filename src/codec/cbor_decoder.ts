@@ -19,6 +19,8 @@ import {
 
 export type { Decoder };
 
+const OPTIONS = { useRecords: false, mapsAsObjects: true, int64AsNumber: true };
+
 /** With `copyBuffers`, byte fields are copies instead of views of the input. */
 export function createDecoder(options: { copyBuffers: boolean }): Decoder {
   // The types also require `Class` and `encode`, but this build has no encoder.
@@ -27,12 +29,7 @@ export function createDecoder(options: { copyBuffers: boolean }): Decoder {
   add(RAW_TEXT_TAG, rawText);
   add(LONG_BIGINT_TAG, longBigint);
   add(NULL_PROTOTYPE_TAG, (object) => Object.setPrototypeOf(object, null));
-  return new Decoder({
-    ...options,
-    useRecords: false,
-    mapsAsObjects: true,
-    int64AsNumber: true,
-  });
+  return new Decoder({ ...OPTIONS, ...options });
 }
 
 /** Decodes a sign byte, followed by the content of a standard bigint. */
