@@ -13,7 +13,7 @@ describe("the machine of the tenants guide", () => {
     await using cluster = await startTestCluster<NewWebhooks>(newWebhooks, {
       limits: { maxStateBytes: 50_000 },
     });
-    const { commands } = cluster.member(1);
+    const { commands, queries } = cluster.member(1);
     await commands.setTenant({ tenant: "acme", url: "https://acme.example" });
     await commands.setUser({ tenant: "acme", user: "ada", email: "a@b.org" });
     const publish = () =>
@@ -26,7 +26,13 @@ describe("the machine of the tenants guide", () => {
     assert(published > 100, `${published}`);
     const fetch = () => new Response(`${++sent}`);
     for (const member of cluster.members) work(member, { fetch });
-    await cluster.advance(60_000);
+    // The chain of tasks can take longer than one `advance` waits for it.
+    const isPending = async () =>
+      (await queries.deliveries("pending", { caller: "acme/ada" }))
+        .entries.length > 0;
+    for (let left = published; left > 0 && await isPending(); left--) {
+      await cluster.advance(0);
+    }
     assertEquals(sent, published);
     await publish();
   });
