@@ -162,6 +162,7 @@ async function checkGroup(
     historyId: () => runner.historyId,
     electionMs: Infinity,
     reviewProblems: noop,
+    requestCheck: noop,
   });
   await runner.restore(reader.manifest, reader.chunks());
   defined.checkRelease(maxEntryBytes, true);

@@ -8,7 +8,10 @@ import { MemoryStorage } from "../../storage/memory.ts";
 import { MemoryNetwork } from "../../transports/memory.ts";
 import { callback, parseOptions, wholeNumber } from "../codec/options.ts";
 import { RaftError } from "../contracts/errors.ts";
-import { internalsOf, type TaskHooks } from "../contracts/machine_internals.ts";
+import {
+  type DefinedHooks,
+  internalsOf,
+} from "../contracts/machine_internals.ts";
 import { findProblemList } from "../contracts/problem_list.ts";
 import type {
   DueCommands,
@@ -291,8 +294,8 @@ class VirtualCluster<NewMachine extends () => unknown>
   async stop(id?: MemberId): Promise<void> {
     if (id !== undefined) return await this.#getInstance(id).group.stop();
     const leader = this.#leader();
-    const tasks = leader?.context.runner.internals.tasks;
-    if (leader && tasks?.isWorking()) await this.#handBackTasks(leader, tasks);
+    const hooks = leader?.context.runner.internals.defined;
+    if (leader && hooks?.isWorking()) await this.#handBack(leader, hooks);
     // A leadership transfer would be futile, since the successor stops too.
     const isLeader = ({ group }: Instance) => group.status().role === "leader";
     const stops = this.#instances.map((start) => {
@@ -382,9 +385,9 @@ class VirtualCluster<NewMachine extends () => unknown>
   }
 
   /** Otherwise, the next leader would count the stop as their crash. */
-  async #handBackTasks(leader: Instance, tasks: TaskHooks): Promise<void> {
-    tasks.handBack(leader.group.closed.then(() => {}));
-    const isDone = () => !tasks.isWorking() || this.#leader() !== leader;
+  async #handBack(leader: Instance, hooks: DefinedHooks): Promise<void> {
+    hooks.handBack(leader.group.closed.then(() => {}));
+    const isDone = () => !hooks.isWorking() || this.#leader() !== leader;
     // The members must stop in any case.
     await this.#until("stop", () => isDone() || undefined).catch(() => {});
   }
@@ -425,7 +428,7 @@ class VirtualCluster<NewMachine extends () => unknown>
     // A call to a follower can resolve before the leader has applied its timer.
     if (!leader || this.#instances.some(isAheadOf(leader))) return undefined;
     const due = leader.due();
-    const isWorking = internalsOf(leader.machine).tasks?.isWorking();
+    const isWorking = internalsOf(leader.machine).defined?.isWorking();
     const now = this.#realClock.now();
     if (isWorking && now < tasksUntil) return undefined;
     // A call that the test has not awaited may still schedule a timer.

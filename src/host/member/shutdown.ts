@@ -6,6 +6,7 @@
 import { RaftError } from "../../contracts/errors.ts";
 import type { MemberId } from "../../core/types.ts";
 import type { Clock } from "../../util/clock.ts";
+import { noop } from "../../util/tasks.ts";
 import { within } from "../../util/timers.ts";
 import type { Transfers } from "../membership/transfers.ts";
 import type { MemberContext } from "../context/context.ts";
@@ -41,13 +42,14 @@ export class GracefulShutdown {
   }
 
   /**
-   * Waits up to one election timeout for pending proposals and for the tasks to
-   * be handed back, and up to two more for a leadership transfer, trying a
+   * Waits up to one election timeout for pending proposals and for the attempts at
+   * timers and tasks to end, and up to two more for a leadership transfer, trying a
    * second successor if necessary.
    */
   async prepare(): Promise<void> {
-    const { clock, electionMs } = this.#context;
+    const { clock, electionMs, runner } = this.#context;
     const { transfers } = this.#calls;
+    runner.internals.defined?.handBack(new Promise(noop));
     if (this.#hasWrites) {
       this.#deadline = clock.now() + electionMs;
       await new Promise<void>((resolve) => this.#endWait = resolve);
@@ -67,7 +69,7 @@ export class GracefulShutdown {
     // leader, which takes longer.
   }
 
-  /** Ends the wait if no proposal or task is pending or the deadline has passed. */
+  /** Ends the wait if no proposal or attempt is pending or the deadline has passed. */
   check(now: number): void {
     if (!this.#hasWrites || now >= this.#deadline) this.#endWait?.();
   }
@@ -75,7 +77,7 @@ export class GracefulShutdown {
   get #hasWrites(): boolean {
     const { core, runner: { internals } } = this.#context;
     return this.#calls.pendingWriteCount > 0 ||
-      core.role === "leader" && internals.tasks?.isWorking() === true;
+      core.role === "leader" && internals.defined?.isWorking() === true;
   }
 
   /** Ends {@linkcode prepare} early because the member has stopped. */

@@ -71,19 +71,19 @@ export class Transfers {
       this.#calls.add(transfer);
       this.#context.inTurn(() => this.#begin(transfer));
     });
-    runner.internals.tasks?.handBack(done);
+    runner.internals.defined?.handBack(done);
     return done;
   }
 
   /**
    * Takes over a follower's request for a transfer, which the core would start
-   * before the tasks are handed back. Returns false if the core must handle it.
+   * before the open attempts have ended. Returns false if the core must handle it.
    */
   intercept(message: Message): boolean {
     if (message.type !== "transferLeadership") return false;
     const { clock, core, electionMs, runner } = this.#context;
     const isCurrent = core.role === "leader" && message.term === core.term;
-    if (!isCurrent || !runner.internals.tasks?.isWorking()) return false;
+    if (!isCurrent || !runner.internals.defined?.isWorking()) return false;
     const wait = { deadline: clock.now() + 2 * electionMs, signal: undefined };
     // The follower notices a failure by itself.
     this.request(message.target, wait).catch(noop);
@@ -257,11 +257,11 @@ export class Transfers {
     }
   }
 
-  /** A transfer blocks writes, including those that hand back the tasks. */
+  /** A transfer blocks writes, including those that end the attempts at timers and tasks. */
   #mustWait({ handBackUntil }: Transfer, target: MemberId): boolean {
     const { clock, runner: { internals } } = this.#context;
     return !this.#context.isAlive(target) ||
-      internals.tasks?.isWorking() === true && clock.now() < handBackUntil;
+      internals.defined?.isWorking() === true && clock.now() < handBackUntil;
   }
 
   /**

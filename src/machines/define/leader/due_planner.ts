@@ -20,13 +20,32 @@ const MIGRATION_RETRY_MS = 60_000;
 export class DuePlanner {
   readonly #timers = new TimerPlanner();
   readonly #tasks: TaskRunner;
+  readonly #requestCheck: () => void;
+  /** The number of leadership transfers and stops in progress. */
+  #departures = 0;
   /** No migration is proposed before this time on the wall clock. */
   #migrateAt = 0;
   /** True while the migration is paused because the store is full. */
   #isMigrationPaused = false;
 
-  constructor(tasks: TaskRunner) {
+  constructor(tasks: TaskRunner, requestCheck: () => void) {
     this.#tasks = tasks;
+    this.#requestCheck = requestCheck;
+  }
+
+  /** See `DefinedHooks.isWorking`. */
+  get isWorking(): boolean {
+    return this.#timers.isWorking || this.#tasks.isWorking;
+  }
+
+  /** See `DefinedHooks.handBack`. */
+  handBack(until: Promise<void>): void {
+    const count = (change: number) => {
+      this.#departures += change;
+      this.#requestCheck();
+    };
+    count(1);
+    until.then(() => count(-1), () => count(-1));
   }
 
   /** Backs off after a migration has failed. */
@@ -78,11 +97,12 @@ export class DuePlanner {
     // Timers wait for the upgrade, and for a release that has all migrations.
     const canRun = stored === own && oldest >= own - release.steps.size;
     if (canRun) {
-      const timers = this.#timers.plan(store, wallNow);
+      const isLeaving = this.#departures > 0;
+      const timers = this.#timers.plan(store, wallNow, isLeaving);
       commands.push(...timers.requests);
       wakeAt = Math.min(wakeAt, timers.wakeAt);
       if (release.tasks.size > 0) {
-        const tasks = this.#tasks.plan(store, now, term);
+        const tasks = this.#tasks.plan(store, now, term, isLeaving);
         commands.push(...tasks.requests);
         wakeAt = Math.min(wakeAt, wallNow + tasks.waitMs);
       }

@@ -5,7 +5,8 @@
  * do the same to every successor. So a leader suspects the timers that were due
  * when it was elected, and commits an attempt before it runs one. A timer with an
  * unfinished attempt then runs alone, so that only a faulty one collects enough
- * attempts to be quarantined.
+ * attempts to be quarantined. A leader that leaves on purpose first fires the timers
+ * that it has attempted, and attempts no others.
  *
  * @module
  */
@@ -28,11 +29,19 @@ const MAX_DUE_TIMERS = 256;
  * run one at a time.
  */
 const MAX_SUSPECTS = 64;
+const NONE: ReadonlySet<string> = new Set();
 
 export class TimerPlanner {
   #term: Term = 0;
   /** When this member learned of the term's leader, on the wall clock. */
   #electedAt = -Infinity;
+  /** The timers whose attempt is requested or committed, until they have fired. */
+  #open: ReadonlySet<string> = NONE;
+
+  /** See `DefinedHooks.isWorking`. */
+  get isWorking(): boolean {
+    return this.#open.size > 0;
+  }
 
   enterTerm(term: Term, now: number): void {
     if (term <= this.#term) return;
@@ -41,11 +50,18 @@ export class TimerPlanner {
   }
 
   /** `wakeAt` is `Infinity` if only an applied command can change the plan. */
-  plan(store: Store, now: number): { requests: NamedCall[]; wakeAt: number } {
+  plan(
+    store: Store,
+    now: number,
+    isLeaving: boolean,
+  ): { requests: NamedCall[]; wakeAt: number } {
     const requests: NamedCall[] = [];
     if (isRewindDue(store, now)) requests.push({ name: REWIND });
+    const wasOpen = this.#open;
+    this.#open = NONE;
     // Every member plans after every write, and most groups have no timers.
     if (store.tree(TIMERS) === undefined) return { requests, wakeAt: Infinity };
+    const open = this.#open = new Set<string>();
     for (const { dueAt, id } of scheduledTimers(store)) {
       if (dueAt > now) return { requests, wakeAt: dueAt };
       const { count, term } = readAttempts(store, id);
@@ -56,6 +72,9 @@ export class TimerPlanner {
       const wouldOvertake = name === FIRE && requests.at(-1)?.name === ATTEMPT;
       const limit = runsAlone ? 1 : isSuspect ? MAX_SUSPECTS : MAX_DUE_TIMERS;
       if (wouldOvertake || requests.length >= limit) break;
+      // A request cannot be withdrawn, so repeat it until the timer has fired.
+      if (name === ATTEMPT && isLeaving && !wasOpen.has(id)) break;
+      if (isSuspect) open.add(id);
       requests.push({ name, input: id });
       if (runsAlone) break;
     }

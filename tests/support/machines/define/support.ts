@@ -74,6 +74,7 @@ export function limitTime(machine: object, electionMs = 1_000): void {
     groupName: () => "1",
     historyId: () => null,
     reviewProblems() {},
+    requestCheck() {},
   });
 }
 
@@ -293,6 +294,10 @@ export class Trio<NewMachine extends () => unknown> {
     await this.world.crash(id);
     this.#members.delete(id);
     this.#machines.delete(id);
+  }
+
+  storeOf(id: number): TableMachine["store"] {
+    return present(this.#machines.get(id)).store;
   }
 
   /** Waits for a leader, and returns it with one of its followers. */

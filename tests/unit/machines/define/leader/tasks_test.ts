@@ -130,7 +130,6 @@ class Worker extends Leader {
       group: 7,
       maxEntryBytes: 8_000,
       functions: { send, ping },
-      requestCheck() {},
       admit: (start) => Promise.resolve(start()),
       whileLeading: (
         lead,
