@@ -17,7 +17,9 @@ export async function listenForWebSockets(
 ): Promise<WebSocketTransport> {
   const server = createServer((_, response) => response.writeHead(426).end());
   const { hostname, port } = parseListenAddress(address);
-  await once(server.listen(port, hostname), "listening");
+  // Without `exclusive`, two workers of `node:cluster` could be the same member.
+  server.listen({ host: hostname, port, exclusive: true });
+  await once(server, "listening");
 
   const transport = new WebSocketTransport(options);
   new WebSocketServer({

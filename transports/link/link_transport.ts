@@ -327,7 +327,10 @@ export class LinkTransport implements Transport {
       return { context, inbound, listening };
     } catch (error) {
       inbound.close();
-      const message = `Cannot listen on ${at}: ${messageOf(error)}`;
+      const hint = isInUse(error)
+        ? ". Each member needs an address of its own, also under node:cluster or PM2"
+        : "";
+      const message = `Cannot listen on ${at}: ${messageOf(error)}${hint}`;
       throw new RaftError("listenFailed", message, { cause: error });
     }
   }
@@ -362,8 +365,7 @@ export class LinkTransport implements Transport {
       try {
         return await this.#sockets.listen(at, events);
       } catch (error) {
-        const isInUse = isObject(error) && error.code === "EADDRINUSE";
-        if (!isInUse || clock.now() >= end) throw error;
+        if (!isInUse(error) || clock.now() >= end) throw error;
         await sleep(10, { clock });
       }
     }
@@ -397,4 +399,8 @@ export class LinkTransport implements Transport {
       this.#handler?.refused(remote, code, reason);
     }
   }
+}
+
+function isInUse(error: unknown): boolean {
+  return isObject(error) && error.code === "EADDRINUSE";
 }

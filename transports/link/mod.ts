@@ -31,7 +31,7 @@
  *       probe.destroy();
  *     }
  *     const server = createServer((peer) => accept(streamToChannel(peer, path)));
- *     await once(server.listen(path), "listening");
+ *     await once(server.listen({ path, exclusive: true }), "listening");
  *     return { close: async () => void await once(server.close(), "close") };
  *   },
  * }, { secret });

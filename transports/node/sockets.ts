@@ -88,7 +88,8 @@ export function listenOn(
   const close = () => new Promise<void>((done) => server.close(() => done()));
   return new Promise((resolve, reject) => {
     server.once("error", reject);
-    server.listen({ ...at }, () => {
+    // Otherwise, the workers of `node:cluster` would all share the address.
+    server.listen({ ...at, exclusive: true }, () => {
       server.off("error", reject);
       // A failed accept affects only one peer, which retries.
       server.on("error", () => {});

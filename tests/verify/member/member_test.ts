@@ -128,6 +128,23 @@ for (const runtime of RUNTIMES) {
       assertEquals((await foreign.end()).code, 3);
     });
 
+    it("refuses a second worker of node:cluster each address of the first", async () => {
+      const [a, b, c] = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
+      const member = (address = a, options = {}) => ({
+        ...{ address, members: [address], port: 0, ...options },
+        directory: temporaryDirectory(),
+      });
+      const admin = { listen: b };
+      const workers = [member(a, { admin }), member(a), member(c, { admin })];
+      const { err, out } = await start(runtime, { workers }).end();
+      assertEquals(out, "ready\nexit 1\nexit 1", err);
+      assertMatch(err, /listenFailed: Cannot listen on .* under node:cluster/);
+      assertMatch(
+        err,
+        /listenFailed: Cannot serve the admin app .* (in use|EADDRINUSE)/,
+      );
+    });
+
     it("serves and exits while its standard error is a full or closed pipe", async () => {
       for (const ending of ["read", "close", "ignore"]) {
         const log = join(temporaryDirectory(), "log");

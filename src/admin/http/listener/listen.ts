@@ -15,6 +15,7 @@ import { Server as TcpServer, type Socket } from "node:net";
 import { finished } from "node:stream/promises";
 import { setImmediate } from "node:timers/promises";
 import { getRequestListener, type HttpBindings } from "@hono/node-server";
+import { allowKeepAlive } from "../../../../transports/node/deno_bugs.ts";
 import { listenOn } from "../../../../transports/node/sockets.ts";
 import { messageOf } from "../../../contracts/errors.ts";
 import { limitChunks } from "../../../http/body_reader.ts";
@@ -74,7 +75,13 @@ export async function startListener(
 ): Promise<HttpServer> {
   const http = createHttpServer(fetch, connections);
   http.on("connection", (socket: Socket) => connections.add(socket));
-  const { address, close } = await runListener(http, where, connections);
+  allowKeepAlive(http);
+  // In a worker of `node:cluster`, Bun's `node:http` always shares its port.
+  const listener = new TcpServer(
+    SOCKET_OPTIONS,
+    (socket) => http.emit("connection", socket),
+  );
+  const { address, close } = await runListener(listener, where, connections);
   return {
     address,
     async close(graceMs) {

@@ -2,6 +2,7 @@
  * A service with the native HTTP server of its runtime. Its only argument is JSON
  * with the options. It proposes without a session, so no retry hides a lost write.
  */
+import cluster from "node:cluster";
 import process from "node:process";
 import { serve } from "@hono/node-server";
 import { isRaftError } from "@balsa/raft";
@@ -15,8 +16,22 @@ import { Journal } from "../../host/machines.ts";
 import { sleep, until } from "../../waiting.ts";
 
 const { port, shutdown, stopsAtWarning, tellsClients, ...options } = JSON.parse(
-  process.argv[2] ?? "",
+  process.env["OPTIONS"] ?? process.argv[2] ?? "",
 );
+if (options.workers) {
+  // Starts each worker once the previous one is ready or has exited.
+  for (const worker of options.workers) {
+    const child = cluster.fork({ OPTIONS: JSON.stringify(worker) });
+    await new Promise((next) => {
+      child.on("message", next);
+      child.on("exit", (code) => next(console.log(`exit ${code}`)));
+    });
+  }
+  for (const worker of Object.values(cluster.workers ?? {})) {
+    worker?.process.kill("SIGKILL");
+  }
+  process.exit();
+}
 if (stopsAtWarning) {
   const warned = new Promise((warn) => options.log = { warn, error() {} });
   warned.then(() => process.kill(process.pid, "SIGTERM"));
@@ -86,3 +101,4 @@ shutDownOnSignal(member, {
 });
 await member.ready;
 console.log("ready");
+process.send?.("ready");
