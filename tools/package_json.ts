@@ -11,15 +11,10 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path/posix";
 import process from "node:process";
 import manifest from "../deno.json" with { type: "json" };
+import { COMPILED } from "./prepare.js";
 
 /** Keep this in step with `docs/reference/compatibility.md`. */
 export const OLDEST_HONO = "4.13.18";
-
-/**
- * The folder into which the `prepare` script compiles the sources. If scripts were
- * disabled, Node names it in its error.
- */
-const COMPILED = "dist/built-by-prepare-script";
 
 /** The packages in `deno.json` that only tests and examples import. */
 const DEVELOPMENT_ONLY = ["@std/assert", "@types/ws", "fast-check", "ws"];
@@ -65,9 +60,7 @@ function generate(): string {
     private: true,
     // With `sideEffects: false` here, a bundle of tests would lose them all.
     ...commonFields(),
-    scripts: {
-      prepare: "npx -y deno@2.9.11 run -A --no-config tools/prepare.js",
-    },
+    scripts: { prepare: "node tools/prepare.js" },
     bin: { balsa: "tools/balsa.js" },
     files: [COMPILED, ...manifest.publish.include],
     exports: {
