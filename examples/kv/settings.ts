@@ -56,7 +56,7 @@ const schema = z.object({
     .describe("tcp, http (HTTP/2) or websocket (with ws:// addresses)"),
 
   secretFile: file.optional().describe("secret that the members share"),
-  tlsCert: file.optional().describe("Raft certificate; Deno needs a secret"),
+  tlsCert: file.optional().describe("Raft certificate"),
   tlsKey: file.optional().describe("private key of --tls-cert"),
   tlsCa: file.optional().describe("CA of the members' certificates"),
   tokenFile: token.optional().describe("bearer token of clients"),

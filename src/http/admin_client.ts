@@ -31,9 +31,8 @@ export interface AdminAddress {
   /** Headers of the request, for example `authorization`. @default {none} */
   readonly headers?: Readonly<Record<string, string>> | undefined;
   /**
-   * Certificates of the authorities to trust for an `https:` URL, in PEM. On
-   * Deno, those of the system remain trusted too; see
-   * `docs/deployment/security.md`.
+   * Certificates of the authorities to trust for an `https:` URL, in PEM. They
+   * replace those of the system.
    *
    * @default {those of the system}
    */

@@ -26,7 +26,7 @@ export const OPTION_NAMES: SettingNames = {
   tls: "`ca` and `cert`",
 };
 
-/** How Deno, Bun and Node report an untrusted CA. */
+/** How Deno, Bun and Node report an untrusted CA, and Deno an expired certificate. */
 const UNKNOWN_AUTHORITY =
   /UnknownIssuer|BadSignature|unable.to.(get|verify)|self.signed/i;
 
@@ -83,10 +83,7 @@ export function explainFetchError(
 
 function advise(reason: string, url: string, names: SettingNames): string {
   if (UNKNOWN_AUTHORITY.test(reason)) {
-    return `use ${names.ca} with the authority of the server, which must not have expired`;
-  }
-  if (reason.includes("CaUsedAsEndEntity")) {
-    return "Deno accepts a self-signed certificate only with basicConstraints=CA:FALSE";
+    return `use ${names.ca} with the authority of the server, and check that no certificate has expired`;
   }
   if (/certificate/i.test(reason)) {
     return "the server responds, but a certificate is refused";

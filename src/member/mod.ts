@@ -113,9 +113,9 @@ export interface ServerMemberOptions<C, R, Q, A, E = C>
    * The secret that all members share, with at least 32 random bytes, for
    * example from `openssl rand -hex 32`. It authenticates the members and
    * encrypts their traffic. A member that other servers can reach
-   * starts only with `secret`, `tcp.tls` or `tcp.insecure`. On Deno, `tcp.tls`
-   * needs `secret` too. Without these, a member admits only processes of its
-   * own account, which share the file `~/.balsa-secret`.
+   * starts only with `secret`, `tcp.tls` or `tcp.insecure`. Without these, a
+   * member admits only processes of its own account, which share the file
+   * `~/.balsa-secret`.
    *
    * To replace the secret without downtime, pass a list of two, or a function
    * that is called for every connection (see `docs/deployment/security.md`).

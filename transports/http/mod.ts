@@ -30,6 +30,7 @@ import type { Hono } from "hono";
 import * as z from "zod/mini";
 import { type OptionShape, parseOptions } from "../../src/codec/options.ts";
 import type { Transport } from "../../src/contracts/transport.ts";
+import { refuseUnsafeDeno } from "../../src/util/runtime.ts";
 import { LinkTransport } from "../link/link_transport.ts";
 import {
   CONFIGURING,
@@ -118,6 +119,7 @@ export class HttpTransport extends LinkTransport {
    * @throws {RangeError} If an option is out of range.
    */
   constructor(options: HttpTransportOptions = {}) {
+    refuseUnsafeDeno();
     const parsed = parseOptions(CONFIGURING, OPTIONS, options);
     const config = resolveLocalOptions(parsed);
     const sockets = new HttpSockets(parsed, config);

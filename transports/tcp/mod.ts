@@ -99,7 +99,7 @@ function chooseSockets(
  * Set `secret` (at least 32 random bytes) or `tls` to authenticate the members
  * and encrypt their traffic. Without either, the transport starts only on a
  * loopback address and admits only processes of the same account, unless you
- * set `insecure`. `tls` needs `secret` or `memberNames`, and on Deno `secret`.
+ * set `insecure`. `tls` needs `secret` or `memberNames`.
  *
  * See `docs/guides/transports.md` and `docs/deployment/security.md`.
  *

@@ -28,10 +28,7 @@ import { authorizedAddress, withToken } from "./token.ts";
  * Options of a {@linkcode WebSocketTransport}. It needs `secret` or `insecure`.
  */
 export interface WebSocketTransportOptions extends Omit<LinkOptions, "listen"> {
-  /**
-   * Opens a socket to a peer. Default: the global `WebSocket`. Do not use the
-   * package `ws` on Deno, where it accepts forged certificates.
-   */
+  /** Opens a socket to a peer. Default: the global `WebSocket`. */
   readonly connect?: ConnectWebSocket | undefined;
   /**
    * Accepts peers without `secret`. Anyone who can reach the URL can then change

@@ -33,7 +33,7 @@ export const CREDENTIAL_FILES = z.object({
     "file with the members' shared secret, at least 32 bytes; must be the same on all members",
   ),
   "tls-cert": form.file.optional().describe(
-    "PEM-encoded certificate presented to other members; enables TLS between members, which needs --secret-file on Deno",
+    "PEM-encoded certificate presented to other members; enables TLS between members",
   ),
   "tls-key": form.file.optional().describe(
     "PEM-encoded private key for --tls-cert",

@@ -378,11 +378,6 @@ function makeTransport(
     },
   };
   if (config.transport === "websocket") return webSocketTransport(shared, ca);
-  if (tls !== undefined && secret === undefined && "Deno" in globalThis) {
-    throw usage(
-      "Cannot use --tls-cert without --secret-file on Deno, which accepts forged certificates from the members that it dials. Give all members the same secret",
-    );
-  }
   if (tls && !secret && !config["member-names"] && !config.insecure) {
     throw usage(
       "Cannot use --tls-cert without --member-names or --secret-file: any host with a certificate from --tls-ca could join and read the data",

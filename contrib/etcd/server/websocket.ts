@@ -4,7 +4,6 @@
  *
  * @module
  */
-import process from "node:process";
 import {
   MAX_MESSAGE_BYTES,
   type WebSocketLike,
@@ -37,8 +36,6 @@ export function webSocketTransport(
   options: WebSocketTransportOptions,
   ca: (() => string) | undefined,
 ): { transport: WebSocketTransport; serveWebSocket: UpgradeHandler } {
-  // Deno would trust the public CAs too. It reads this at its first use of TLS.
-  if (ca !== undefined) process.env.DENO_TLS_CA_STORE = "";
   const transport = new WebSocketTransport({
     ...options,
     connect: (url) =>
@@ -79,24 +76,13 @@ function connectWhileTrusted(
   if (ca === "") throw new Error("Cannot connect: every CA has expired");
   const socket = connectTls(url, ca);
   const timer = setInterval(() => {
-    if (dropExpired(readCa()) === ca) return;
-    if (socket.terminate === undefined) socket.close();
-    else socket.terminate();
+    if (dropExpired(readCa()) !== ca) socket.terminate();
   }, REVIEW_MS);
   timer.unref();
   socket.addEventListener("close", () => clearInterval(timer));
   return socket;
 }
 
-function connectTls(url: string, ca: string | undefined): WebSocketLike {
-  if (!("Deno" in globalThis)) {
-    return new WebSocket(url, { ...SOCKET_OPTIONS, ...httpsOptions({ ca }) });
-  }
-  // On Deno, `ws` accepts forged certificates. The built-in client does not,
-  // but it cannot limit the size of messages.
-  const caCerts = ca === undefined ? [] : [ca];
-  const client = Deno.createHttpClient({ caCerts, http2: false });
-  const socket = new globalThis.WebSocket(url, { client });
-  socket.addEventListener("close", () => client.close());
-  return socket;
+function connectTls(url: string, ca: string | undefined): WebSocket {
+  return new WebSocket(url, { ...SOCKET_OPTIONS, ...httpsOptions({ ca }) });
 }

@@ -20,7 +20,6 @@ import { LONG_TIMEOUT } from "../../support/ports.ts";
 import { until } from "../../support/waiting.ts";
 import { Served, SERVERS } from "../../support/transports/websocket/servers.ts";
 import type { machines } from "../../support/workers/machines.ts";
-import { SECRET_FOR_TLS } from "../../support/transports/tls_secret.ts";
 
 /** Work for the test's process, whose sockets do not count as leaks. */
 export type PeerRequest =
@@ -67,7 +66,7 @@ const WITH_SECRET = {
   ...LONG_TIMEOUT,
   secret: "a shared secret with 32 bytes or more",
 };
-const WITH_TLS = { ...LONG_TIMEOUT, ...SECRET_FOR_TLS, tls: HOSTS.host };
+const WITH_TLS = { ...LONG_TIMEOUT, insecure: true, tls: HOSTS.host };
 
 /** Transports that open their own port. */
 const LISTENING: Readonly<Record<string, Network>> = {

@@ -42,7 +42,6 @@ import { withNow } from "../../support/machines/define/support.ts";
 import { freeAddress } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
-import { SECRET_FOR_TLS } from "../../support/transports/tls_secret.ts";
 import { until } from "../../support/waiting.ts";
 import { readDashboard, runCli } from "./operator_view.ts";
 
@@ -138,7 +137,7 @@ async function startGroup(...hosts: RaftHost[]): Promise<AnyGroup> {
 function tcp(options: TcpTransportOptions = {}) {
   const tuning = { keepaliveMs: 100, ...options.tuning };
   return {
-    transport: new TcpTransport({ ...SECRET_FOR_TLS, ...options, tuning }),
+    transport: new TcpTransport({ insecure: true, ...options, tuning }),
   };
 }
 

@@ -1,9 +1,12 @@
 /** Tests the advice for TLS mistakes, which each runtime reports in its own words. */
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
+import { execFile } from "node:child_process";
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import { type AddressInfo, createServer } from "node:net";
+import process from "node:process";
 import { describe, it } from "node:test";
+import { promisify } from "node:util";
 import { Servers } from "../../../src/cli/servers.ts";
 import { withListener } from "../../support/admin/listener/servers.ts";
 import { CA, HOSTS, OTHER_CA } from "../../support/certificates.ts";
@@ -27,7 +30,8 @@ describe("Servers", () => {
   it("does not suggest that a server with a bad certificate is down", () =>
     withListener({ tls: HOSTS.expired }, async ({ address }) => {
       const url = `https://127.0.0.1:${address.port}`;
-      await assertRejects(() => get(url, CA), Error, "certificate is refused");
+      const { message } = await assertRejects(() => get(url, CA), Error);
+      assertMatch(message, /certificate (is refused|has expired)$/);
     }));
 
   it("explains that --ca implies HTTPS if the server has no TLS", () =>
@@ -61,34 +65,29 @@ describe("Servers", () => {
     }));
 });
 
-// Only Deno adds a private CA to those of the system.
-if ("Deno" in globalThis) {
-  describe("The option --ca", () => {
-    it("replaces the CAs of the system", () =>
-      withListener({ tls: HOSTS.host }, async ({ address }) => {
-        const folder = temporaryDirectory();
-        writeFileSync(`${folder}/system`, CA);
-        writeFileSync(`${folder}/other`, OTHER_CA);
-        const isRefused = async (...flags: string[]) => {
-          const endpoint = `--endpoint=https://127.0.0.1:${address.port}`;
-          const { stderr } = await new Deno.Command(Deno.execPath(), {
-            args: [
-              "run",
-              "-A",
-              "src/cli/main.ts",
-              "status",
-              endpoint,
-              ...flags,
-            ],
-            env: {
-              DENO_TLS_CA_STORE: "system",
-              SSL_CERT_FILE: `${folder}/system`,
-            },
-          }).output();
-          return new TextDecoder().decode(stderr).includes("Cannot reach");
-        };
-        const results = [isRefused(), isRefused(`--ca=${folder}/other`)];
-        assertEquals(await Promise.all(results), [false, true]);
-      }));
-  });
-}
+describe("The option `ca`", () => {
+  it("replaces the CAs of the system and of the environment, even after TLS was used", () =>
+    withListener({ tls: HOSTS.host }, async ({ address }) => {
+      const file = `${temporaryDirectory()}/system`;
+      writeFileSync(file, CA);
+      const url = `https://127.0.0.1:${address.port}`;
+      const program = "tests/support/transports/fetch_with_each_ca.ts";
+      const flags = "Deno" in globalThis ? ["run", "-A"] : [];
+      const { stdout } = await promisify(execFile)(
+        process.execPath,
+        [...flags, program, url, JSON.stringify([null, OTHER_CA, CA])],
+        {
+          env: {
+            ...process.env,
+            DENO_CERT: file,
+            DENO_TLS_CA_STORE: "system",
+            NODE_EXTRA_CA_CERTS: file,
+            NODE_TLS_REJECT_UNAUTHORIZED: "0",
+            NODE_USE_SYSTEM_CA: "1",
+            SSL_CERT_FILE: file,
+          },
+        },
+      );
+      assertEquals(stdout, "ok\nrefused\nok\n");
+    }));
+});

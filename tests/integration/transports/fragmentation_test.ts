@@ -37,11 +37,10 @@ import {
   SERVERS,
   serveWithWs,
 } from "../../support/transports/websocket/servers.ts";
-import { SECRET_FOR_TLS } from "../../support/transports/tls_secret.ts";
 
 const PLAIN = { "in plaintext": { insecure: true } };
 const ENCRYPTED = { "with a secret": { secret: SECRET } };
-const TLS = { "with TLS": { ...SECRET_FOR_TLS, tls: HOSTS.host } };
+const TLS = { "with TLS": { insecure: true, tls: HOSTS.host } };
 const SNAPSHOT_BYTES = 300_000;
 
 /** A transport that listens at `listen`, and the server that it may need. */

@@ -22,7 +22,7 @@ export const MISNAMED = [
   "name inside a URI",
   "quoted name inside a URI",
 ];
-export const DEPLOYMENT = "the deployment that only the hello names";
+const DEPLOYMENT = "the deployment that only the hello names";
 const EMPTY = { ...sampleSnapshot().transfer, bytes: 0, async *chunks() {} };
 export const closers: (() => unknown)[] = [];
 
@@ -85,7 +85,7 @@ export function member(
  * Returns what a client has sent to the server of each identity, which never
  * responds.
  */
-export async function recordSent(client: Client): Promise<Map<string, Buffer>> {
+async function recordSent(client: Client): Promise<Map<string, Buffer>> {
   const addresses = [];
   const sent = new Map(IDENTITIES.map(([name]) => [name, Buffer.alloc(0)]));
   const finished = new Set<string>();

@@ -37,6 +37,7 @@ const withUri = (uri: string) =>
 const IS_LAST_CA = extension("551d13", hex("0101ff020100"));
 const CODE_SIGNING = extension("551d25", hex("06082b06010505070303"));
 const ONLY_EMAIL = extension("551d25", hex("06082b06010505070304"));
+const UNKNOWN = sequence(der(6, hex("2a0304")), hex("0101ff04020500"));
 const ONLY_ELSEWHERE = extension(
   "551d1e",
   der(0xa0, sequence(dns("elsewhere.test"))),
@@ -98,6 +99,12 @@ const { content, raw, signature } = member;
 function below(issuer: Issuer & Identity, sent = issuer.chain): Identity {
   const { key, raw } = issue("leaf", issuer);
   return { key, chain: [raw, ...sent] };
+}
+
+/** Deno checks the chain of an X.509 v1 certificate with separate code. */
+function v1Below(issuer: Issuer & Identity): Identity {
+  const { key, raw } = issue("localhost", issuer, []);
+  return { key, chain: [raw, ...issuer.chain] };
 }
 
 function keyless(...parts: Buffer[]): Identity {
@@ -164,6 +171,24 @@ export const BAD: Readonly<Record<string, Identity>> = {
   ),
   "keyless, v1": keyless(issue("localhost", ca, []).raw),
   "keyless, v1 CA": keyless(v1Ca.raw),
+  "keyless, CA": keyless(ca.raw),
+  "self-made CA": issue("localhost", null, [IS_CA, LOCALHOST]),
+  "self-made CA, with a trusted name": issue("CA", null, [IS_CA, LOCALHOST]),
+  "self-signed v1": issue("localhost", null, []),
+  "v1, expired": issue("localhost", ca, [], [2020, 2021]),
+  "v1, non-CA issuer": v1Below(member),
+  "v1, v1 issuer": v1Below(issue("v1", ca, [])),
+  "v1, expired issuer": v1Below(issue("old", ca, [IS_CA], [2020, 2021])),
+  "v1, CA for e-mail": v1Below(emailCa),
+  "v1, path length": v1Below({
+    ...excessCa,
+    chain: [excessCa.raw, lastCa.raw],
+  }),
+  "v1 issuer": below(issue("v1", ca, [])),
+  "CA for e-mail": below(emailCa),
+  "path length": below(excessCa, [excessCa.raw, lastCa.raw]),
+  "expired issuer": below(issue("old", ca, [IS_CA], [2020, 2021])),
+  "unknown critical extension": issue("member", ca, [LOCALHOST, UNKNOWN]),
   "self-made v1": issue("localhost", fakeCa, []),
   "forged chain": below(issue("v1", fakeCa, [])),
   "garbage in the chain": below(fakeCa, [hex("3000")]),

@@ -22,7 +22,6 @@ import {
   LATER,
   OWN,
 } from "../../../support/transports/identities.ts";
-import { SECRET_FOR_TLS } from "../../../support/transports/tls_secret.ts";
 import { until } from "../../../support/waiting.ts";
 
 /** Opens a link and an endless snapshot. Returns a test for their end. */
@@ -53,7 +52,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
     const timing = { tuning: { ...LONG_TIMEOUT.tuning, keepaliveMs: 60_000 } };
     const transport = new Transport({
       ...timing,
-      ...SECRET_FOR_TLS,
+      insecure: true,
       listen,
       tls,
     });

@@ -16,7 +16,6 @@ import { HOSTS } from "../../../support/certificates.ts";
 import { freeAddress, LONG_TIMEOUT } from "../../../support/ports.ts";
 import { requires } from "../../../support/requires.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
-import { SECRET_FOR_TLS } from "../../../support/transports/tls_secret.ts";
 
 const OPENSSL = requires("openssl");
 const MEMBER_NAMES = "127.0.0.1\r, DB.corp.test, [::1], *.kv.corp.test,".split(
@@ -75,7 +74,7 @@ for (const Transport of [TcpTransport, HttpTransport]) {
       const address = listen.replace("127.0.0.1", name);
       const options = {
         ...LONG_TIMEOUT,
-        ...SECRET_FOR_TLS,
+        insecure: true,
         listen,
         tls: issue(altName),
         ...memberNames && { memberNames },
@@ -142,11 +141,10 @@ for (const Transport of [TcpTransport, HttpTransport]) {
     });
 
     it("is required for TLS without a secret", () => {
-      const needed = "Deno" in globalThis ? "`secret`" : "`memberNames`";
       assertThrows(
         () => new Transport({ tls: HOSTS.host }),
         RangeError,
-        needed,
+        "`memberNames`",
       );
     });
 

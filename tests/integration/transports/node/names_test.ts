@@ -13,7 +13,6 @@ import { TcpTransport } from "../../../../transports/tcp/mod.ts";
 import { ManualClock } from "../../../support/host/manual_clock.ts";
 import { HOSTS } from "../../../support/certificates.ts";
 import { freeAddress, LONG_TIMEOUT } from "../../../support/ports.ts";
-import { SECRET_FOR_TLS } from "../../../support/transports/tls_secret.ts";
 
 describe("Names", () => {
   const found = [{ address: "10.0.0.1", family: 4 }];
@@ -112,7 +111,7 @@ describe("A connection to a host name", () => {
     await assertRejects(
       () =>
         send((listen) =>
-          new TcpTransport({ ...LONG_TIMEOUT, ...SECRET_FOR_TLS, listen, tls })
+          new TcpTransport({ ...LONG_TIMEOUT, insecure: true, listen, tls })
         ),
       Error,
       "expected member.invalid",

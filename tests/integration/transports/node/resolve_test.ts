@@ -29,7 +29,6 @@ import { assertMentions } from "../../../support/messages.ts";
 import { freePorts, LONG_TIMEOUT } from "../../../support/ports.ts";
 import { mergeOptions } from "../../../support/transports/options.ts";
 import { translateAddresses } from "./address_translation.ts";
-import { SECRET_FOR_TLS } from "../../../support/transports/tls_secret.ts";
 
 type Options = TcpTransportOptions;
 type Create = (options: Options) => LinkTransport;
@@ -87,7 +86,7 @@ async function start(
 ): Promise<Host> {
   const listen = `127.0.0.1:${await assignLocalPort(ip)}`;
   const transport = create({
-    ...options.tls && SECRET_FOR_TLS,
+    ...options.tls && { insecure: true },
     listen,
     ...mergeOptions(LONG_TIMEOUT, options),
   });

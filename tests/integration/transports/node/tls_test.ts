@@ -38,7 +38,6 @@ import { listenOn } from "../../../../transports/node/sockets.ts";
 import { RawSocket } from "../../../support/raw_sockets.ts";
 import { shakeHands } from "../../../support/transports/handshake.ts";
 import { mergeOptions } from "../../../support/transports/options.ts";
-import { SECRET_FOR_TLS } from "../../../support/transports/tls_secret.ts";
 
 /** Options that both transports have. */
 type Options = TcpTransportOptions & InternalLinkOptions;
@@ -62,7 +61,7 @@ class Network {
     };
     const host = new Host(
       new this.#Transport({
-        ...SECRET_FOR_TLS,
+        insecure: true,
         ...mergeOptions(timing, options),
       }),
       {
@@ -517,7 +516,7 @@ describe("HttpTransport with mutual TLS", () => {
   it("accepts no connections through `fetch`, which cannot check certificates", async () => {
     const tls = HOSTS.host;
     assertThrows(() => new HttpTransport({ tls, mounted: true }), RangeError);
-    const transport = new HttpTransport({ ...SECRET_FOR_TLS, tls });
+    const transport = new HttpTransport({ insecure: true, tls });
     const host = new Host(transport, {
       deployment: "d",
       address: await freeAddress(),

@@ -76,7 +76,7 @@ describe("a cluster with a client CA", () => {
     await members[0]?.line(/ignores --token-file/, "err");
   });
 
-  it("warns about a CA that members share with clients, and needs a secret for TLS only on Deno", async () => {
+  it("warns about a CA that members share with clients, and needs no secret for TLS", async () => {
     const [port] = await freePorts(1);
     const member = startProgram([
       ...["serve", "--id=1", `--data=${join(directory, "alone")}`],
@@ -90,11 +90,7 @@ describe("a cluster with a client CA", () => {
     ]);
     members.push(member);
     await member.line(/every client can act as a member/, "err");
-    if ("Deno" in globalThis) {
-      await member.line(/--tls-cert without --secret-file on Deno/, "err");
-    } else {
-      await member.line(/^ready/);
-    }
+    await member.line(/^ready/);
   });
 
   it("accepts a certificate in place of a client token, but not an admin token", async () => {
