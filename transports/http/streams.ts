@@ -55,7 +55,7 @@ export function statusToError(status: number): DialError | HandshakeError {
 }
 
 /** The HTTP/2 error code for a peer that is refused. */
-export const INADEQUATE_SECURITY = 0xc;
+const INADEQUATE_SECURITY = 0xc;
 
 /**
  * Encodes an immediate refusal: an empty SETTINGS frame, then GOAWAY with a

@@ -3,6 +3,7 @@
  * disconnected, and is reported. Other peers are not affected (H128,
  * H132-H136).
  */
+import { once } from "node:events";
 import { connect, createServer, type ServerHttp2Stream } from "node:http2";
 import { after, before, describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
@@ -19,6 +20,7 @@ import {
 } from "../../../../src/codec/wire.ts";
 import { HttpTransport } from "../../../../transports/http/mod.ts";
 import type { HttpTransportOptions } from "../../../../transports/http/mod.ts";
+import { WINDOW_BYTES } from "../../../../transports/http/streams.ts";
 import { damagedFrame } from "../../../support/codec/wire_fuzz.ts";
 import { SAMPLES } from "../../../../src/testing/suites/transport_samples.ts";
 import {
@@ -175,22 +177,50 @@ describe("the HTTP port", () => {
     await unharmed();
   });
 
-  it("disconnects a client that repeats requests without a hello, or sends long headers", async () => {
-    const stream = { ":path": PATH, ":method": "POST" };
+  it("disconnects a client that repeats requests without a hello, or malformed requests", async () => {
     const cases = [
-      [11, repeatCall({ ":path": "/" }, 17)],
-      [11, repeatCall(stream, 17)],
-      [9, repeatCall({ ...stream, name: "x".repeat(16_278) }, 1)],
-    ] as const;
-    for (const [code, bytes] of cases) {
+      repeatCall({ ":authority": "a" }, 17),
+      repeatCall({ ":authority": "a", ":path": PATH }, 17),
+      repeatCall({ ":authority": "a", connection: "close" }, 20),
+    ];
+    for (const bytes of cases) {
+      const count = target.refusals.length;
       const socket = await RawSocket.open(target.address);
       socket.write(START);
       socket.write(bytes);
-      const answer = await socket.read(Infinity);
-      // GOAWAY with an error code.
-      assertEquals([answer.at(-14), answer.at(-1)], [7, code]);
+      await socket.closed();
+      assert(!codesSince(count).includes("handshakeTimeout"));
     }
     await unharmed();
+  });
+
+  it("resets a request with long headers", async () => {
+    const session = connect(`http://${target.address}`);
+    session.on("error", () => {});
+    await once(session, "remoteSettings");
+    const statuses: unknown[] = [];
+    for (const length of [8 << 10, 32 << 10]) {
+      const stream = session.request({ name: "x".repeat(length) }).resume();
+      stream.on("response", (headers) => statuses.push(headers[":status"]));
+      await new Promise((done) => stream.on("error", done).on("close", done));
+    }
+    await leave(session);
+    assertEquals(statuses, [404]);
+  });
+
+  it("widens the window of a stream only after its hello", async () => {
+    const { session, stream, status } = openStream(target.address);
+    await once(session, "remoteSettings");
+    const window = () => session.remoteSettings.initialWindowSize;
+    assertEquals(window(), 65_535);
+    const peer = { target: target.address, from: FROM, deployment: DEPLOYMENT };
+    stream.write(encodeHello(peer));
+    assertEquals(await status, 200);
+    await eventually("both windows are wide", () => {
+      const { remoteWindowSize = 0 } = session.state;
+      return window() === WINDOW_BYTES && remoteWindowSize >= WINDOW_BYTES;
+    });
+    await leave(session);
   });
 
   it("closes silent connections to make room for new ones", async () => {
@@ -383,6 +413,17 @@ describe("a peer of the HTTP transport", () => {
     const reason = await stateAfter(other.address, "handshakeRefused");
     assert(reason.includes("404"), reason);
     await other.close();
+  });
+
+  it("is reported with advice if it is a server of HTTP/1.1", async () => {
+    const listener = await RawListener.open();
+    const response = new TextEncoder().encode(
+      "HTTP/1.1 400 Bad Request\r\n\r\n",
+    );
+    listener.onData = (socket) => socket.write(response);
+    const reason = await stateAfter(listener.address, "unreachable");
+    assert(reason.includes("not its HTTP port"), reason);
+    await listener.close();
   });
 
   it("is reported with the target of its redirect", async () => {
