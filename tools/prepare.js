@@ -10,20 +10,42 @@
 import { execSync } from "node:child_process";
 import {
   appendFileSync,
+  cpSync,
   globSync,
-  mkdirSync,
+  mkdtempSync,
   readFileSync,
   rmSync,
   writeFileSync,
 } from "node:fs";
-import { join, resolve } from "node:path";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import manifest from "../deno.json" with { type: "json" };
-
-/** Unlike `deno pack`, this compiler needs nothing but npm. */
-const TSC = "npx -y -p typescript@7.1.2 tsc";
 
 /** The target of the script. If scripts were disabled, Node's error names it. */
 export const COMPILED = "dist/built-by-prepare-script";
+
+const INPUTS = [
+  ...["deno.json", "package.json"],
+  ...["mod.ts", "src", "storage", "transports"],
+];
+
+/** Also installs the dependencies, without which inferred types become `any`. */
+const INSTALL =
+  "npm install --prefix . --ignore-scripts --no-audit typescript@7.1.2 @types/node@26";
+
+const COMPILER_OPTIONS = {
+  target: "esnext",
+  module: "nodenext",
+  types: ["node"],
+  allowJs: true,
+  declaration: true,
+  resolveJsonModule: true,
+  rewriteRelativeImportExtensions: true,
+  verbatimModuleSyntax: true,
+  // `deno task check` does that, with the types of Deno.
+  noCheck: true,
+  outDir: "compiled",
+};
 
 /**
  * Replaces a folder with the compiled sources and their type declarations. The
@@ -32,39 +54,30 @@ export const COMPILED = "dist/built-by-prepare-script";
  * @param {string} folder
  */
 export function compile(folder) {
-  rmSync(folder, { recursive: true, force: true });
-  mkdirSync(folder, { recursive: true });
-  const sources = ["mod.ts", "src", "storage", "transports"];
-  const config = {
-    include: sources.map((path) => resolve(path)),
-    exclude: manifest.publish.exclude.map((path) => resolve(path)),
-    compilerOptions: {
-      rootDir: resolve("."),
-      outDir: ".",
-      target: "esnext",
-      module: "preserve",
-      allowJs: true,
-      declaration: true,
-      rewriteRelativeImportExtensions: true,
-      verbatimModuleSyntax: true,
-      // The lint rule `no-slow-types` makes the public API declare its types, so
-      // the compiler needs no dependency. `deno task check` checks them.
-      noCheck: true,
-      noResolve: true,
-    },
-  };
-  writeFileSync(join(folder, "tsconfig.json"), JSON.stringify(config));
-  execSync(TSC, { cwd: folder, encoding: "utf8" });
-  rmSync(join(folder, "tsconfig.json"));
-  writeVersion(folder);
-  importSharedTypes(folder);
-  referenceNodeTypes(folder);
-}
-
-/** `balsa` imports its version from the manifest. */
-function writeVersion(folder) {
+  // Only a copy can have a `node_modules` of its own.
+  const cwd = mkdtempSync(join(tmpdir(), "balsa-compile-"));
+  try {
+    for (const path of INPUTS) {
+      cpSync(path, join(cwd, path), { recursive: true });
+    }
+    const config = {
+      files: Object.values(manifest.exports),
+      compilerOptions: { ...manifest.compilerOptions, ...COMPILER_OPTIONS },
+    };
+    writeFileSync(join(cwd, "tsconfig.json"), JSON.stringify(config));
+    for (const command of [INSTALL, "node node_modules/typescript/bin/tsc"]) {
+      execSync(command, { cwd, encoding: "utf8" });
+    }
+    rmSync(folder, { recursive: true, force: true });
+    cpSync(join(cwd, COMPILER_OPTIONS.outDir), folder, { recursive: true });
+  } finally {
+    rmSync(cwd, { recursive: true });
+  }
+  // `balsa` imports the manifest only for its version.
   const { version } = manifest;
   writeFileSync(join(folder, "deno.json"), JSON.stringify({ version }));
+  importSharedTypes(folder);
+  referenceNodeTypes(folder);
 }
 
 /**
