@@ -1,4 +1,4 @@
-/** Compiles the programs of the docs with Bun, from the git URL. */
+/** Compiles the programs of the docs with Bun, from the built package. */
 import { renameSync, rmSync } from "node:fs";
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
@@ -9,15 +9,13 @@ import {
   shell,
   testExecutables,
 } from "../../support/e2e/docs/executables.ts";
-import { commitWorkingTree } from "../../support/e2e/docs/install.ts";
+import { vendorPackage } from "../../support/e2e/docs/install.ts";
 import { writeWorkerProgram } from "../../support/e2e/docs/workers.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 function run(project: string, commands: string): Promise<string> {
-  const script = commands
-    // Bun bundles the sources, so the test can skip their compilation.
-    .replace("bun add --trust", "echo {} > package.json\nbun add")
-    .replace("file://PATH", `file://${commitWorkingTree()}`)
+  vendorPackage(project);
+  const script = commands.replace("bun add", "echo {} > package.json\n$&")
     .replace(/^bun /gm, `"${findBun()}" `);
   return shell(project, script);
 }

@@ -1,6 +1,6 @@
 /**
  * Installs a clone in the ways that need no build. Those that do are in
- * `tests/verify/package/git_test.ts`.
+ * `tests/verify/package/install_test.ts`.
  */
 import { writeFile } from "node:fs/promises";
 import { describe, it } from "node:test";
@@ -10,6 +10,7 @@ import { findBun } from "../../../tools/programs.ts";
 import { shell } from "../../support/e2e/docs/executables.ts";
 import {
   counterProject,
+  gitCommands,
   IMPORT_ALL,
   installCommands,
 } from "../../support/e2e/docs/install.ts";
@@ -35,7 +36,7 @@ describe("A Bun project that adds the git URL, and blocks its script", () => {
     const run = (script: string) =>
       shell(project, script.replace(/^bun /gm, `"${findBun()}" `));
     await writeFile(`${project}/package.json`, "{}");
-    await run(installCommands("Bun").replace(" --trust", ""));
+    await run(gitCommands("Bun").replace(" --trust", ""));
     await writeFile(`${project}/all.ts`, IMPORT_ALL);
     await run("bun --no-install all.ts");
     assertEquals(await run("bun counter.ts"), "42");

@@ -12,12 +12,14 @@ import { join } from "node:path";
 import { before, describe, it } from "node:test";
 import { gzipSync } from "node:zlib";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
-import { buildNpmPackage } from "../../../tools/build_npm.ts";
 import { OLDEST_HONO } from "../../../tools/package_json.ts";
 import { isExperimental } from "../../../tools/module_doc.ts";
 import { readEntryPoints, VERSION } from "../../../tools/packages.ts";
 import { findBun } from "../../../tools/programs.ts";
-import { counterProject } from "../../support/e2e/docs/install.ts";
+import {
+  counterProject,
+  vendorPackage,
+} from "../../support/e2e/docs/install.ts";
 import { TestProcess } from "../../support/e2e/process.ts";
 import { freeAddress, freePorts } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
@@ -102,7 +104,7 @@ before(async () => {
   const flags = ["--ignore-scripts", "--no-audit", "--prefer-offline"];
   // `export_all.mjs` calls the compiler API that TypeScript 7 has replaced.
   const others = ["zod@4", "typescript@6", "@types/node@26", "esbuild@0.28"];
-  tarball = buildNpmPackage(project);
+  tarball = vendorPackage(project);
   // The rest of the tests run on the oldest supported Hono.
   run("npm", "install", ...flags, tarball, `hono@${OLDEST_HONO}`, ...others);
 });
@@ -112,6 +114,7 @@ describe("The example in the README", () => {
   async function newProject(file: string): Promise<typeof run> {
     const folder = await counterProject(file);
     await writeFile(join(folder, "package.json"), "{}");
+    vendorPackage(folder);
     return (...command) => runIn(folder, ...command);
   }
 
@@ -124,8 +127,9 @@ describe("The example in the README", () => {
 
   it("runs in a new Node project", async () => {
     const run = await newProject("counter.mts");
-    const install = ["install", "--no-audit", "--prefer-offline"];
-    run("npm", ...install, tarball, "zod");
+    const readme = readFileSync("README.md", "utf8");
+    const install = present(/^npm install [^#]*/m.exec(readme)?.[0]);
+    run("sh", "-c", `${install} --no-audit --prefer-offline`);
     assertEquals(run("node", "counter.mts"), "42\n");
     assertEquals(run("node", "counter.mts"), "84\n");
   });

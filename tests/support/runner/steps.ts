@@ -36,6 +36,7 @@ const SOAK = "tests/verify/soak/main.ts";
 const WINDOWS = "tests/verify/windows/main.ts";
 
 const ECOSYSTEM = "tests/verify/package/ecosystem_test.ts";
+const INSTALL = "tests/verify/package/install_test.ts";
 const DENO_COMPILE = "tests/verify/docs/deno_executables_test.ts";
 
 /** A file belongs to the first part that matches it, so each runs exactly once. */
@@ -67,7 +68,7 @@ const TEST_PARTS = [
 function testSteps(runtime: Runtime): Step[] {
   const parts = Map.groupBy(
     findTests(runtime).filter((file) =>
-      ![ECOSYSTEM, DENO_COMPILE].includes(file)
+      ![ECOSYSTEM, INSTALL, DENO_COMPILE].includes(file)
     ),
     (file) => TEST_PARTS.find(([, pattern]) => pattern.test(file))?.[0],
   );
@@ -101,6 +102,11 @@ export const STEPS: readonly Step[] = [
     name: "ecosystem",
     description: "The tutorial, Vitest and Next.js with the newest packages",
     run: () => runTests("deno", [ECOSYSTEM]),
+  },
+  {
+    name: "install",
+    description: "The package and the git URL with the newest package managers",
+    run: () => runTests("deno", [INSTALL]),
   },
   {
     name: "compile",

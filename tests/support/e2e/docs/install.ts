@@ -1,8 +1,8 @@
 /** Follows the quick start's installation in a project outside the checkout. */
 import { execFileSync } from "node:child_process";
-import { readFileSync } from "node:fs";
+import { cpSync, readFileSync } from "node:fs";
 import { readFile, writeFile } from "node:fs/promises";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import process from "node:process";
 import { readEntryPoints } from "../../../../tools/packages.ts";
 import { freePorts } from "../../ports.ts";
@@ -17,7 +17,12 @@ const GIT_SETTINGS = [
   "gc.auto=0",
 ].flatMap((setting) => ["-c", setting]);
 
+const QUICK_START = "docs/getting-started/quick-start.md";
+
+type Manager = "Bun" | "npm" | "pnpm";
+
 let repository: string | undefined;
+let tarball: string | undefined;
 
 /** Returns the path of a repository that also has the uncommitted changes. */
 export function commitWorkingTree(): string {
@@ -30,12 +35,32 @@ export function commitWorkingTree(): string {
   return repository = folder;
 }
 
-/** Returns the commands in a tab of the quick start's first section. */
-export function installCommands(tab: "Deno" | "Bun" | "npm" | "pnpm"): string {
-  const page = readFileSync("docs/getting-started/quick-start.md", "utf8");
-  const block = new RegExp(`^\`{3}sh \\[${tab}\\]\n(.*?)^\`{3}`, "ms");
-  const clone = tab === "Deno" ? process.cwd() : commitWorkingTree();
-  return present(block.exec(page)?.[1]).replaceAll("PATH", clone);
+/** Puts the quick start's build of the package in a project, and returns its path. */
+export function vendorPackage(project: string): string {
+  const command = findBlock("", "PROJECT")
+    .replace("PROJECT", temporaryDirectory());
+  tarball ??= execFileSync("sh", ["-c", command], { encoding: "utf8" }).trim();
+  const path = join(project, "vendor", basename(tarball));
+  cpSync(tarball, path);
+  return path;
+}
+
+/** Returns the commands that link the clone, or install the vendored package. */
+export function installCommands(tab: "Deno" | Manager): string {
+  return findBlock(` [${tab}]`, " ").replace("PATH", process.cwd());
+}
+
+/** Returns the commands that install the git URL. */
+export function gitCommands(tab: Manager): string {
+  return findBlock(` [${tab}]`, "git+").replaceAll("PATH", commitWorkingTree());
+}
+
+/** Returns the quick start's first shell block with this label and text. */
+function findBlock(label: string, text: string): string {
+  const block = readFileSync(QUICK_START, "utf8")
+    .matchAll(/^```sh([^\n]*)\n(.*?)^```/gms)
+    .find(([, found, code]) => found === label && code?.includes(text));
+  return present(block?.[2]);
 }
 
 /** Creates a folder with the README's counter in `file`, on free ports. */
