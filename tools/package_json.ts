@@ -12,6 +12,7 @@ import { join } from "node:path/posix";
 import process from "node:process";
 import manifest from "../deno.json" with { type: "json" };
 import { COMPILED } from "./prepare.js";
+import { BUN_VERSION } from "./programs.ts";
 
 /** Keep this in step with `docs/reference/compatibility.md`. */
 export const OLDEST_HONO = "4.13.18";
@@ -33,7 +34,7 @@ export function commonFields(): object {
     keywords: ["raft", "consensus", "replication", "distributed-systems"],
     license: manifest.license,
     type: "module",
-    engines: { bun: ">=1.5.0", node: ">=26.6.0" },
+    engines: { bun: `>=${BUN_VERSION}`, node: ">=26.6.0" },
     dependencies,
     // Share the application's Hono.
     peerDependencies: { hono: `^${OLDEST_HONO} || ${hono}` },

@@ -11,6 +11,7 @@ import {
   mkdirSync,
   mkdtempSync,
   readdirSync,
+  readFileSync,
   rmSync,
   statSync,
   writeFileSync,
@@ -66,7 +67,12 @@ export function bundle(...args: readonly string[]): void {
   const words = ["bundle", "--quiet", "--platform=deno", ...config, ...args];
   if ("Deno" in globalThis) run(process.execPath, words);
   else if (spawnSync("deno", ["--version"]).status === 0) run("deno", words);
-  else run("npx", ["-y", "deno@2.9.11", ...words]);
+  else run("npx", ["-y", `deno@${readDenoVersion()}`, ...words]);
+}
+
+/** Returns the Deno that CI uses, which is also the oldest supported one. */
+export function readDenoVersion(): string {
+  return readFileSync(".dvmrc", "utf8").trim();
 }
 
 /**

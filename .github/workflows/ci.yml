@@ -40,16 +40,14 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # Keep the oldest versions in step with docs/reference/compatibility.md.
+        # The pinned Deno and Bun are also the oldest supported ones.
         include:
-          - { task: test, deno: 2.9.5 }
           - { task: test, deno: latest }
           - { task: test, os: macos-15 }
           - { task: test, os: windows-2025 }
-          - { task: "test:integration", deno: 2.9.5 }
           - { task: "test:integration", deno: latest }
           - { task: "verify bun:tests", bun: latest }
-          - { task: "verify node:tests", node: 26.1.0 }
+          - { task: "verify node:tests", node: 26.6.0 }
           - { task: "verify node:tests", node: latest }
     steps:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0

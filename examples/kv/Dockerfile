@@ -2,7 +2,7 @@
 FROM node:26-bookworm-slim AS build
 WORKDIR /src
 COPY . .
-RUN npx -y deno@2.9.11 task build:bun
+RUN npx -y "deno@$(cat .dvmrc)" task build:bun
 
 FROM debian:bookworm-slim
 # The watchdog could not kill process 1.

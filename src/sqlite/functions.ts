@@ -1,10 +1,9 @@
 /**
- * Wraps user-defined SQL functions so that they cannot throw into SQLite.
+ * Wraps user-defined SQL functions, so that large integers reach them as bigints
+ * and their errors reach the caller unchanged.
  *
- * On Deno 2.9, `all()` loops forever if a function throws, or if the runtime
- * cannot convert a large integer for it. The wrapper therefore converts
- * integers itself, and signals an error by returning an object, an invalid
- * result that fails the statement on every runtime.
+ * The wrapper signals an error by returning an object, an invalid result that
+ * fails the statement on every runtime.
  *
  * @module
  */

@@ -4,8 +4,8 @@
 FROM node:26.15.1-bookworm-slim AS build
 WORKDIR /src
 COPY . .
-RUN npx -y deno@2.9.11 task --cwd contrib/etcd build \
-  && npx -y deno@2.9.11 task --cwd contrib/etcd build:balsa
+RUN npx -y "deno@$(cat .dvmrc)" task --cwd contrib/etcd build \
+  && npx -y "deno@$(cat .dvmrc)" task --cwd contrib/etcd build:balsa
 RUN mkdir -p /image/usr/bin /image/usr/share/doc/balsa /volume \
   && cp dist/balsa-etcd dist/balsa /image/usr/bin/ \
   && cp dist/*.NOTICES.txt /image/usr/share/doc/balsa/ \

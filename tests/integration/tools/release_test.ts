@@ -10,10 +10,10 @@ import {
 import { dirname, join, resolve } from "node:path";
 import process from "node:process";
 import { describe, it } from "node:test";
-import { assert, assertMatch, assertThrows } from "@std/assert";
-import { OLDEST_HONO } from "../../../tools/package_json.ts";
+import { assert, assertEquals, assertMatch, assertThrows } from "@std/assert";
+import manifest from "../../../package.json" with { type: "json" };
 import { describeLicenses } from "../../../tools/notices.ts";
-import { BUN_VERSION } from "../../../tools/programs.ts";
+import { BUN_VERSION, readDenoVersion } from "../../../tools/programs.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
@@ -104,6 +104,47 @@ describe("The licence notices", () => {
   });
 });
 
-it("The compatibility page names the oldest Hono of the npm package", () => {
-  assertMentions(read("docs/reference/compatibility.md"), OLDEST_HONO);
+/** Returns the distinct matches in the files that describe today's product. */
+function findAll(pattern: string): string[] {
+  const paths = [":!CHANGELOG.md", ":!bench/RESULTS.md"];
+  const args = ["grep", "-IhoE", pattern, "--", ...paths];
+  const { stdout } = spawnSync("git", args, { encoding: "utf8" });
+  return [...new Set(stdout.trim().split("\n"))];
+}
+
+describe("The supported versions", () => {
+  const deno = readDenoVersion();
+  const { bun, node } = manifest.engines;
+  const page = read("docs/reference/compatibility.md");
+  const oldest = (runtime: string) =>
+    new RegExp(`^\\| ${runtime} +\\| (\\S+)`, "m").exec(page)?.[1];
+
+  it("are those of the compatibility page", () => {
+    assertEquals(oldest("Deno"), deno);
+    assertEquals([`>=${oldest("Bun")}`, `>=${oldest("Node")}`], [bun, node]);
+    assertMentions(
+      page,
+      ...present(manifest.peerDependencies.hono.match(/[\d.]+/g)),
+    );
+  });
+
+  it("are the same in every command, workflow and page", () => {
+    const minor = oldest("Node")?.replace(/\.0$/, "");
+    assertEquals(findAll("deno@[0-9]+[.][0-9.]*[0-9]"), [`deno@${deno}`]);
+    assertEquals(
+      findAll("task: .* (deno|bun|node): [0-9.]+").map((it) =>
+        it.split(", ")[1]
+      ),
+      [`node: ${oldest("Node")}`],
+    );
+    assertEquals(findAll("Node [0-9.]+ or later"), [`Node ${minor} or later`]);
+  });
+});
+
+describe("The docs", () => {
+  it("name the tarball of this release", () => {
+    assertEquals(findAll("balsa-raft-[0-9.]+tgz"), [
+      `balsa-raft-${manifest.version}.tgz`,
+    ]);
+  });
 });
