@@ -9,6 +9,7 @@ import {
   formatHostPort,
   parseHostPort,
 } from "../codec/kinds/address.ts";
+import { toHostHeader } from "../codec/kinds/host_name.ts";
 import { messageOf, RaftError } from "../contracts/errors.ts";
 import type { GroupHost } from "../host/raft_group.ts";
 import { isExposed } from "../util/exposure.ts";
@@ -63,12 +64,12 @@ export function prepareServer(
       `Cannot start a member: admin.listen ${describeBadAddress(`${given}`)}`,
     );
   }
-  const [listen, name] = [formatHostPort(where), where.host];
+  const [listen, name] = [formatHostPort(where), toHostHeader(where.host)];
   const { anonymous, hostNames, insecure, readToken, token } = settings;
   const isConfigured = insecure ||
     (token ?? readToken ?? anonymous) !== undefined;
   // The server has no TLS, so a generated token must not cross a network.
-  const needsToken = !isConfigured && LOOPBACK.test(name);
+  const needsToken = !isConfigured && LOOPBACK.test(where.host);
   return async (host) => {
     // Clients may reach an exposed server by any name, such as that of a
     // service.

@@ -7,6 +7,9 @@
  *
  * @module
  */
+import * as z from "zod/mini";
+import { HOST_NAMES } from "../../codec/kinds/host_name.ts";
+import { parseOptions } from "../../codec/options.ts";
 import { describeFailure, HttpError, SAFE_METHODS } from "../http_error.ts";
 
 /** Returns a header of a request. The name is in lower case. */
@@ -30,6 +33,7 @@ const JSON_TYPE = /^application\/json *(;[^,]*)?$/i;
  * @param hostNames The names under which clients reach this server, without
  * ports. IP addresses and `localhost` are always allowed, and `"*"` allows
  * every name.
+ * @throws {TypeError | RangeError} If an item is not a host name.
  *
  * @example Refuse a write from another site
  * ```ts
@@ -51,10 +55,15 @@ export function refuseForeignPages(hostNames: readonly string[] = []): (
   },
   next: () => Promise<void>,
 ) => Promise<Response | void> {
+  const { hostNames: names } = parseOptions(
+    "Cannot refuse foreign pages",
+    z.object({ hostNames: HOST_NAMES }),
+    { hostNames },
+  );
   return ({ req }, next) => {
     const header = (name: string) => req.header(name);
     try {
-      refuseUnknownHost(header, hostNames);
+      refuseUnknownHost(header, names);
       if (!SAFE_METHODS.has(req.method)) refuseCrossOrigin(header);
     } catch (error) {
       const { body, status } = describeFailure(error, req.method);
@@ -102,7 +111,7 @@ export function refuseCrossOrigin(
  * applies to all clients. It is unnecessary where a token is required, because
  * a foreign page has none.
  *
- * @param names The host names of this server. `"*"` allows every name.
+ * @param names A result of {@linkcode HOST_NAMES}. `"*"` allows every name.
  * @throws {HttpError} 403.
  */
 export function refuseUnknownHost(
@@ -114,7 +123,7 @@ export function refuseUnknownHost(
   // Browsers always send `Host`, so a request without it is not from a web
   // page.
   if (host === "" || ADDRESS.test(name) || names.includes("*")) return;
-  if (names.some((known) => known.trim().toLowerCase() === name)) return;
+  if (names.includes(name)) return;
   throw new HttpError(
     403,
     "foreignPage",
