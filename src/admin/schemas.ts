@@ -6,12 +6,11 @@
  * @module
  */
 import * as z from "zod";
+import { isPeerAddress } from "../codec/kinds/address.ts";
 import { IF_VALID } from "../codec/options.ts";
-import { isWebSocketUrl } from "../util/websocket_url.ts";
 
 /** A group cannot have more members than this. */
 const MAX_MEMBERS = 100;
-const HOST_PORT = /^(?:\[[\da-f:.]+\]|[\w.-]+):[1-9]\d{0,4}$/i;
 
 const id = z.int().min(1);
 const withinMemberLimit = z.maxLength(MAX_MEMBERS, IF_VALID);
@@ -28,7 +27,7 @@ const member = location.extend({
 export type MemberBody = z.infer<typeof member>;
 
 const reachable = z.string().max(255, IF_VALID).refine(
-  (text) => isWebSocketUrl(HOST_PORT.test(text) ? `ws://${text}` : text),
+  isPeerAddress,
   "expected HOST:PORT that the other members can reach, so not 0.0.0.0 or [::]; with WebSockets, a ws:// or wss:// URL",
 );
 

@@ -4,11 +4,10 @@
  *
  * @module
  */
-import { parseHostPort } from "../codec/kinds/address.ts";
+import { isPeerAddress } from "../codec/kinds/address.ts";
 import { splitList } from "../codec/kinds/list.ts";
 import { findPathSlip, PATH, PATH_SLIPS } from "../codec/kinds/path.ts";
 import { describeSlip, SLIPS } from "../codec/kinds/slips.ts";
-import { isWebSocketUrl } from "../util/websocket_url.ts";
 import { usage } from "./exit.ts";
 
 /** A predicate, and what the error message says was expected. */
@@ -25,6 +24,7 @@ const CREDENTIAL_FLAG = /^--(.*(token|secret)-file|ca|cert|cert-key)$/;
 
 /** Any other placeholder accepts any string, even an empty one. */
 const FORMS: Readonly<Partial<Record<string, Form>>> = {
+  BACKUP: ANY_PATH,
   DIR: ANY_PATH,
   FILE: ANY_PATH,
   GROUP: [(text) => !/^\.\.?$/.test(text), "the number or the name of a group"],
@@ -41,7 +41,7 @@ const FORMS: Readonly<Partial<Record<string, Form>>> = {
     (text) => /^\d{1,9}(ms|s|m)?$/.test(text),
     "a time such as 10s or 500ms",
   ],
-  "HOST:PORT": [isPeer, "HOST:PORT"],
+  "HOST:PORT": [isPeer, "HOST:PORT that other members can reach"],
   MEMBER: [isMember, "the id of a member, or its address as HOST:PORT"],
   "MEMBER=HOST:PORT": [
     (text) => isAssignment(text, isMember),
@@ -107,14 +107,9 @@ export function isId(text: string): boolean {
   return /^[1-9]\d{0,15}$/.test(text) && Number.isSafeInteger(Number(text));
 }
 
-/** Returns true for `HOST:PORT`. */
-export function isAddress(text: string): boolean {
-  return (parseHostPort(text)?.port ?? 0) > 0;
-}
-
 /** Returns true for the address of a member, with any transport. */
 function isPeer(text: string): boolean {
-  return isAddress(text) || isWebSocketUrl(text) && !/[,=]/.test(text);
+  return isPeerAddress(text) && !/[,=]/.test(text);
 }
 
 function isMember(text: string): boolean {

@@ -5,6 +5,7 @@
  */
 import * as z from "zod/mini";
 import { redactUrls } from "../../util/redact.ts";
+import { isWebSocketUrl } from "../../util/websocket_url.ts";
 import { describeSlip, noSlips, type Slip, SLIPS } from "./slips.ts";
 
 /** A host and a port. */
@@ -39,6 +40,13 @@ export function parseHostPort(text: string): HostPort | undefined {
   const host = ipv6 ?? name;
   const isValid = host !== undefined && Number(port) <= 65_535;
   return isValid ? { host, port: Number(port) } : undefined;
+}
+
+/** Returns true for a `host:port` or a WebSocket URL that peers can dial. */
+export function isPeerAddress(text: string): boolean {
+  // A URL cannot have the zone of an IPv6 address.
+  const url = parseHostPort(text) ? `ws://${text.replace(/%.*\]/, "]")}` : text;
+  return isWebSocketUrl(url) && ADDRESS.safeParse(text).success;
 }
 
 /** The inverse of {@linkcode parseHostPort}. */

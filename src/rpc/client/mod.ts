@@ -32,6 +32,7 @@
  */
 import * as z from "zod/mini";
 import { withoutTrailingComma } from "../../codec/kinds/list.ts";
+import { parseBaseUrl } from "../../codec/kinds/url.ts";
 import { callback, parseOptions } from "../../codec/options.ts";
 import type {
   MachineHooks,
@@ -121,8 +122,9 @@ export function connect<NewMachine extends () => unknown>(
   parseOptions("Cannot connect", OPTIONS, options);
   checkPlatform();
   const addresses = withoutTrailingComma([urls].flat()).map((url) => {
-    const address = url ? resolveUrl(url) : "";
-    if (/^https?:[^?#]+$/.test(address)) return address.replace(/\/$/, "");
+    // In a browser, the URL may be relative to the page.
+    const address = url && parseBaseUrl(url, (text) => new Request(text).url);
+    if (address) return address;
     throw new TypeError(
       `Cannot connect to "${url}": the URL must use HTTP or HTTPS, and have no query`,
     );
@@ -165,14 +167,5 @@ function checkPlatform(): void {
         `Cannot connect: this platform does not support ${name}`,
       );
     }
-  }
-}
-
-/** Resolves a relative URL exactly as `fetch` would. Empty if it is invalid. */
-function resolveUrl(url: string | URL): string {
-  try {
-    return new Request(url).url;
-  } catch {
-    return "";
   }
 }

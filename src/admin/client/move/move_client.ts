@@ -42,7 +42,7 @@ export class MoveClient {
   ) {
     this.#flags = flags;
     this.#name = name;
-    this.#address = { ...address, url: `${address.url}`.replace(/\/$/, "") };
+    this.#address = address;
     this.#options = { ...options, toError: (failed) => this.#toError(failed) };
     this.http = new AdminClient(this.#address, this.#options);
   }
@@ -68,9 +68,8 @@ export class MoveClient {
   /** Also tries each URL with the other scheme, which is the likeliest mistake. */
   async findResponder(urls: readonly string[]): Promise<string | undefined> {
     if (this.#hasResponded) return redactUrls(`${this.#address.url}`);
-    const candidates = urls.flatMap((text) => {
-      const { host, pathname } = new URL(text);
-      const rest = host + pathname.replace(/\/$/, "");
+    const candidates = urls.flatMap((url) => {
+      const rest = url.replace(/^\w+:\/\/([^/]*@)?/, "");
       return [`https://${rest}`, `http://${rest}`];
     });
     const end = new AbortController();

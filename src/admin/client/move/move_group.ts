@@ -5,6 +5,7 @@
  */
 import * as z from "zod/mini";
 import type { MovePlan } from "../../../catalog/list/entries.ts";
+import { parseBaseUrl } from "../../../codec/kinds/url.ts";
 import { abortSignal, callback, parseOptions } from "../../../codec/options.ts";
 import { NAME } from "../../../host/settings.ts";
 import {
@@ -53,13 +54,22 @@ export interface MoveGroupOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
+const ADMIN_APP = z.strictObject({
+  ...ADMIN_ADDRESS,
+  url: z.pipe(ADMIN_ADDRESS.url, z.transform((url) => parseBaseUrl(url) ?? ""))
+    .check(z.refine(Boolean, {
+      error: "an HTTP or HTTPS URL without a query",
+      params: { isTypeError: true, found: "is malformed" },
+    })),
+});
+
 const OPTIONS = z.strictObject({
-  from: z.strictObject(ADMIN_ADDRESS),
-  to: z.strictObject(ADMIN_ADDRESS),
+  from: ADMIN_APP,
+  to: ADMIN_APP,
   cancel: z.optional(z.boolean()),
   force: z.optional(z.boolean()),
   lost: z.optional(z.array(z.string())),
-  progress: z.optional(callback()),
+  progress: z.optional(callback<(step: string) => void>()),
   signal: z.optional(abortSignal()),
 });
 
@@ -129,17 +139,17 @@ interface MoveCommand {
 
 export async function moveGroupAmong(
   name: string,
-  options: MoveGroupOptions,
+  given: MoveGroupOptions,
   command?: MoveCommand,
 ): Promise<string> {
   parseOptions("Cannot move a group", z.object({ name: NAME }), { name });
-  parseOptions("Cannot move a group", OPTIONS, options);
+  const options = parseOptions("Cannot move a group", OPTIONS, given);
   const { cancel = false, force = false, progress = () => {}, signal } =
     options;
-  const urls = command?.endpoints ?? [`${options.to.url}`];
+  const urls = command?.endpoints ?? [options.to.url];
   const to = urls.map((url) => redactUrls(url)).join();
   // The command line adds the flags of the source itself.
-  const endpoint = command ? undefined : redactUrls(`${options.from.url}`);
+  const endpoint = command ? undefined : redactUrls(options.from.url);
   const connect = (side: "from" | "to", role: string, flags: Flags) =>
     new MoveClient(name, options[side], {
       role,
