@@ -12,13 +12,14 @@ import {
   type TableReader,
   tablesSchema,
 } from "../admin/routes/tables/schemas.ts";
-import { findChangedNumber } from "../codec/json_numbers.ts";
+import { parseJsonText } from "../codec/kinds/json.ts";
 import { messageOf } from "../contracts/errors.ts";
 import { clip } from "../util/clip.ts";
 import { formatBytes } from "../util/format_bytes.ts";
 import { escapeControls } from "../util/log.ts";
 import { parseOrNull } from "../util/parse_json.ts";
 import { formatCommandLine, quoteWords } from "../util/quote_words.ts";
+import { isInstance } from "../util/realm.ts";
 import type { Invocation } from "./command.ts";
 import { type CliExitCode, EXIT, ExitError, usage } from "./exit.ts";
 import { formatTable } from "./output.ts";
@@ -287,16 +288,14 @@ function parseKey(text: string): unknown {
   }
 }
 
-function parseJson(argument: string | undefined): unknown {
-  // "$(cat file.json)" keeps the file's byte order mark.
-  const text = argument?.trim();
-  const change = findChangedNumber(text ?? "");
-  if (change !== undefined) throw usage(`Cannot use JSON: ${change}`);
+function parseJson(text: string | undefined): unknown {
   try {
-    return text === undefined ? undefined : JSON.parse(text);
+    return text === undefined ? undefined : parseJsonText(text);
   } catch (error) {
+    const isMalformed = isInstance(error, SyntaxError);
+    const hint = isMalformed ? `. Quote a string as '"text"'` : "";
     throw usage(
-      `Cannot use JSON: ${messageOf(error)}. Quote a string as '"text"'`,
+      `Cannot use JSON: ${messageOf(error)}${hint}`,
     );
   }
 }

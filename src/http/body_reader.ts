@@ -8,9 +8,8 @@
  *
  * @module
  */
-import { findRepeatedField } from "../codec/json_fields.ts";
-import { findChangedNumber } from "../codec/json_numbers.ts";
 import { findStringEnd } from "../codec/json_strings.ts";
+import { findJsonLoss } from "../codec/kinds/json.ts";
 import { MAX_INPUT_VALUES } from "../codec/value_size.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import { UNCONVERTIBLE } from "../contracts/state_machine.ts";
@@ -288,7 +287,7 @@ export function parseJson<T>(
   parse = (json: unknown) => json as T,
 ): T {
   checkValueCount(text);
-  const change = findChangedNumber(text) ?? findRepeatedField(text);
+  const change = findJsonLoss(text);
   if (change !== undefined) throw refusal("invalidCommand", change);
   let json: unknown;
   try {

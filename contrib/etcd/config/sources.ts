@@ -11,6 +11,7 @@ import type * as z from "zod";
 import {
   decodeText,
   describeSlip,
+  findJsonLoss,
   type FlagSpec,
   usage,
   variableName,
@@ -118,9 +119,12 @@ export function unknownVariables(
 
 function readConfigFile(path: string): ReadonlyMap<string, unknown> {
   try {
-    const parsed: unknown = JSON.parse(decodeText(readFileSync(path), "it"));
+    const text = decodeText(readFileSync(path), "it");
+    const parsed: unknown = JSON.parse(text);
     const isObject = typeof parsed === "object" && parsed !== null &&
       !Array.isArray(parsed);
+    const loss = isObject && findJsonLoss(text);
+    if (loss) throw new RangeError(loss);
     if (isObject) return new Map(Object.entries(parsed));
   } catch (error) {
     // A syntax error may quote the file, which could be the secret by mistake.

@@ -67,12 +67,13 @@ function stringify(json, indent) {
   return escapeText(JSON.stringify(json, null, indent) ?? "");
 }
 
-/** Keeps a large number as typed, so that the member sees if it would change. */
-function parseInput(text) {
-  return JSON.parse(text, (_, value, context) => {
-    const isLarge = typeof value === "number" && Math.abs(value) >= 2 ** 53;
-    return isLarge ? JSON.rawJSON(context.source) : value;
-  });
+/**
+ * Returns a request body whose last field is the JSON text as typed, so that the
+ * member sees a number that would change, or a repeated field.
+ */
+function withTyped(fields, name, text) {
+  JSON.parse(text); // Only a single value may be inserted.
+  return `${JSON.stringify(fields).slice(0, -1)},"${name}":${text}}`;
 }
 
 /** Shows a page of rows, and abandons any that is still loading. */
@@ -362,9 +363,11 @@ function createRepairButton(
   const editor = $("#editor textarea");
   const send = async (signal) => {
     const repair = id ? { action, id } : { action, table, key, etag };
-    if (action === "set") repair.value = parseInput(editor.value);
+    const body = action === "set"
+      ? withTyped(repair, "value", editor.value)
+      : repair;
     // Also reload after a conflict, so that the next edit starts from the new row.
-    await post(`${dataPath(group)}/repair`, repair, signal)
+    await post(`${dataPath(group)}/repair`, body, signal)
       .finally(() => browse(place));
   };
   const onclick = () => {
@@ -400,8 +403,9 @@ async function sendCommand(path, call, signal) {
   }
 }
 
+/** Whitespace does not make another request. */
 function nameRequest(path, call) {
-  return `balsa ${BASE}${path} ${JSON.stringify(call)}`;
+  return `balsa ${BASE}${path} ${JSON.stringify(JSON.parse(call))}`;
 }
 
 function showResult(text, className = "") {
@@ -413,8 +417,10 @@ async function runCall() {
   const { kind, name } = JSON.parse(callField.value);
   const caller = $("#call input").value || undefined;
   const text = $("#call textarea").value.trim();
-  const input = text === "" ? undefined : parseInput(text);
-  const call = { kind, name, input, caller };
+  const fields = { kind, name, caller };
+  const call = text === ""
+    ? JSON.stringify(fields)
+    : withTyped(fields, "input", text);
   const path = `${dataPath(place.group)}/call`;
   showResult("");
   if (kind === "query") {

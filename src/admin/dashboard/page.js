@@ -429,7 +429,7 @@ function readToken() {
 }
 
 async function post(path, content, signal, extraHeaders) {
-  const body = content === undefined ? null : JSON.stringify(content);
+  const body = typeof content === "object" ? JSON.stringify(content) : content;
   const all = { ...headers(), ...extraHeaders };
   const options = { method: "POST", headers: all, body, signal };
   const response = await fetch(BASE + path, options);

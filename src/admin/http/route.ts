@@ -9,9 +9,8 @@ import type { HTTPException } from "hono/http-exception";
 import type { StatusCode } from "hono/utils/http-status";
 import * as z from "zod";
 import { IDEMPOTENCY_KEY, KEY_HEADER } from "../../codec/idempotency_key.ts";
+import { findJsonLoss } from "../../codec/kinds/json.ts";
 import { isRaftError } from "../../contracts/errors.ts";
-import { findRepeatedField } from "../../codec/json_fields.ts";
-import { findChangedNumber } from "../../codec/json_numbers.ts";
 import { type BodyReader, checkValueCount } from "../../http/body_reader.ts";
 import type { Guard, RouteAccess } from "./guard.ts";
 import { describeFailure, HttpError, NOT_CACHED } from "../http_error.ts";
@@ -153,7 +152,7 @@ export function post<const Path extends string>(
 
 function checkJson(body: string): void {
   checkValueCount(body);
-  const change = findChangedNumber(body) ?? findRepeatedField(body);
+  const change = findJsonLoss(body);
   if (change === undefined) return;
   throw new HttpError(400, "badRequest", `Cannot read the request: ${change}`);
 }

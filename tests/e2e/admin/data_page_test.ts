@@ -94,6 +94,12 @@ it(
     await confirm(page);
     assertEquals(await queries.get("post-31"), undefined);
 
+    await page.getByLabel("Input as JSON").fill('{"a": 1,\n"a": 2}');
+    await click("Run");
+    await see('the field "a" is repeated');
+    await page.getByLabel("Input as JSON").fill("123456789012345671");
+    await click("Run");
+    await see("would become 123456789012345660");
     await page.getByLabel("Input as JSON").fill('"post-10"');
     await click("Run");
     await see('"url": "https://blog.example/post-10"');

@@ -29,7 +29,7 @@ const PRIVATE_NAMES = `
   HostPort Http2Call Http2Connection PATH PeerTrust Program RangeIndex
   ReloadedFiles SOCKET_OPTIONS STALLED_MS Slab SortRange Throttle TlsProblem
   allowKeepAlive checkTlsCredentials clip contains createHttpServer decodeText
-  describeSlip dropExpired encodeHeaders exitCodeOf formatCommandLine
+  describeSlip dropExpired encodeHeaders exitCodeOf findJsonLoss formatCommandLine
   formatHostPort hasAccess hasWildcardHost hashBytes hashText httpsOptions
   isExposed isHealthCheck isWebSocketUrl onStopRequest openProcessIo
   parseCertificates parseHostPort parseTime prepareProcess resolveDataPath

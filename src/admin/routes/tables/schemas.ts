@@ -5,7 +5,7 @@
  * @module
  */
 import * as z from "zod";
-import { findChangedNumber } from "../../../codec/json_numbers.ts";
+import { findJsonLoss } from "../../../codec/kinds/json.ts";
 import { parseOrNull } from "../../../util/parse_json.ts";
 import type { SqlOutput } from "../../../contracts/sql_access.ts";
 
@@ -71,14 +71,14 @@ export const sqlOutputSchema: z.ZodType<SqlOutput> = z.object({
  * Parses a key as a person types it: as JSON, or a string without quotes.
  *
  * @param hasStrings Makes a number count as a string without quotes.
- * @throws {RangeError} If the key has a number that would change.
+ * @throws {RangeError} If the key has a number or a field that would be lost.
  */
 export function parseKeyText(text: string, hasStrings = false): unknown {
   const json = parseOrNull(text);
   const isUnquoted = json === null || typeof json === "boolean" ||
     hasStrings && typeof json === "number";
   if (isUnquoted) return text;
-  const change = findChangedNumber(text);
+  const change = findJsonLoss(text);
   if (change === undefined) return json;
   throw new RangeError(`Cannot use the key: ${change}`);
 }

@@ -434,6 +434,7 @@ describe("the configuration file", () => {
   const wrong: readonly [string, unknown, string][] = [
     ["is not JSON", "{", "Cannot read the configuration file"],
     ["is not an object", [1], "it must contain one JSON object"],
+    ["repeats a setting", `{"id": 1, "id": 2}`, `"id" is repeated`],
     ["has an unknown setting", { idd: 1 }, `unknown setting "idd"`],
     [
       "names another configuration file",
