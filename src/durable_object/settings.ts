@@ -140,7 +140,7 @@ const GROUP = z.strictObject(
       },
     ),
     url: z.optional(
-      z.string().check(
+      ADDRESS.check(
         z.regex(/^wss?:\/\/[^?#]*[^?#/]$/, {
           error: "a wss:// URL without a trailing slash",
         }),
@@ -157,9 +157,12 @@ const witnessSchema = () =>
     ...COMMON,
     members: z.pipe(
       z.array(z.any()),
-      MEMBER_OPTIONS.members as z.ZodMiniType<unknown, unknown[]>,
+      MEMBER_OPTIONS.members as z.ZodMiniType<
+        DurableWitnessOptions["members"],
+        unknown[]
+      >,
     ),
-    address: z.optional(text()),
+    address: z.optional(ADDRESS),
     locationHint: z.optional(z.enum(HINTS)),
   });
 
@@ -216,12 +219,11 @@ export function witnessSettings(
   env: object,
 ): DurableSettings {
   const action = "Cannot configure a witness in a Durable Object";
-  const { address, binding, deployment, locationHint } = parseOptions(
+  const { address, binding, deployment, locationHint, members } = parseOptions(
     action,
     witnessSchema(),
     options,
   );
-  const { members } = options;
   const [own, ...others] = members.filter((member) =>
     typeof member !== "string"
   )

@@ -32,7 +32,6 @@ import type { SharedLimits } from "./limits/shared_limits.ts";
 import { StateMemory } from "./limits/state_memory.ts";
 import type { LocalGroup } from "./local_group.ts";
 import { LeaderBalance } from "./membership/leader_balance.ts";
-import { assertAddress } from "./membership/membership_change.ts";
 import type {
   DestroyOptions,
   GroupOptions,
@@ -47,6 +46,7 @@ import {
   checkWitness,
   defaultQuiesceTicks,
   groupSettings,
+  HOST_ADDRESS,
   type HostSettings,
   parseGroupOptions,
   withNewMachine,
@@ -95,6 +95,7 @@ export interface HostSeams extends MemberSeams {
   readonly minSessionMs?: number | undefined;
 }
 
+const PEER = z.object({ address: HOST_ADDRESS });
 const NEW_CLUSTER = z.object({
   deployment: withoutSlips(
     "a plain name, or `join` if a running cluster has this one",
@@ -388,13 +389,15 @@ export class LocalHost implements GroupHost {
   }
 
   async request(
-    address: string,
+    given: string,
     name: string,
     data?: unknown,
     options: WaitOptions = {},
   ): Promise<unknown> {
     checkOptions("Cannot send a request", options, WAIT_OPTIONS);
-    assertAddress("Cannot send a request: the address", address);
+    const { address } = parseOptions("Cannot send a request", PEER, {
+      address: given,
+    });
     this.#engine.transport.checkAddress?.(address);
     const { signal, timeoutMs = REQUEST_MS } = options;
     const target = { address, group: TOMBSTONE_GROUP, signal, timeoutMs };

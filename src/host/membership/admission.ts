@@ -4,13 +4,13 @@
  * @module
  */
 import * as z from "zod/mini";
-import type { CallShape } from "../../codec/options.ts";
 import type { MemberAddress, MemberId } from "../../core/types.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
 import type { GroupStatus } from "../../contracts/status.ts";
 import type { Clock } from "../../util/clock.ts";
 import type { Wait } from "../calls/pending_call.ts";
 import { sleep } from "../../util/timers.ts";
+import { HOST_ADDRESS } from "../settings.ts";
 
 /** Milliseconds between two attempts while another change is in progress. */
 const RETRY_MS = 50;
@@ -21,7 +21,9 @@ export interface Newcomer {
   readonly address: string;
 }
 
-export const NEWCOMER: CallShape<Newcomer> = { address: z.string() };
+export const NEWCOMER: z.ZodMiniType<Newcomer> = z.strictObject({
+  address: HOST_ADDRESS,
+});
 
 /** The id of a newly admitted member, and the group's membership. */
 export interface Admission {

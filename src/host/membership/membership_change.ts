@@ -7,7 +7,7 @@
 import * as z from "zod/mini";
 import {
   type CallShape,
-  checkOptions,
+  parseOptions,
   wholeNumber,
 } from "../../codec/options.ts";
 import { type ConfMisfit, tryChange } from "../../core/conf_change.ts";
@@ -30,7 +30,7 @@ import {
 import { SELF_LISTED } from "../initial_members.ts";
 import type { ProposeOptions } from "../options.ts";
 import { FORWARD_OPTIONS } from "../calls/call_options.ts";
-import { isUtf8Text } from "../../util/utf8_text.ts";
+import { HOST_ADDRESS } from "../settings.ts";
 
 /** A new member of a group. */
 export interface NewMember extends MemberAddress {
@@ -96,7 +96,7 @@ export const MEMBERSHIP_OPTIONS: CallShape<MembershipOptions> = {
 
 const MEMBER_ADDRESS: CallShape<MemberAddress> = {
   id: wholeNumber(),
-  address: z.string(),
+  address: HOST_ADDRESS,
 };
 
 const NEW_MEMBER: CallShape<NewMember> = {
@@ -104,44 +104,35 @@ const NEW_MEMBER: CallShape<NewMember> = {
   role: z.optional(z.enum(["voter", "learner", "staging", "witness"])),
 };
 
-const MEMBERSHIP_CHANGE: CallShape<MembershipChange> = {
-  add: z.array(z.strictObject(NEW_MEMBER)),
-  remove: z.array(wholeNumber()),
-  promote: z.array(wholeNumber()),
-  demote: z.array(wholeNumber()),
-  update: z.array(z.strictObject(MEMBER_ADDRESS)),
-};
+const MEMBERSHIP_CHANGE = z.partial(z.strictObject(
+  {
+    add: z.array(z.strictObject(NEW_MEMBER)),
+    remove: z.array(wholeNumber()),
+    promote: z.array(wholeNumber()),
+    demote: z.array(wholeNumber()),
+    update: z.array(z.strictObject(MEMBER_ADDRESS)),
+  } satisfies CallShape<MembershipChange>,
+));
 
 /**
- * Checks the arguments of a membership change.
+ * Returns a copy of a membership change, with its addresses cleaned.
  *
  * @param checkAddress Throws if an address is invalid for the transport.
  * @throws {TypeError | RangeError} If an id, an address or a role is invalid.
  */
-export function checkMembershipChange(
-  change: MembershipChange,
+export function parseMembershipChange(
+  given: MembershipChange,
   checkAddress: (address: string) => void,
-): void {
-  const what = "Cannot change the membership";
-  checkOptions(what, change, MEMBERSHIP_CHANGE);
+): MembershipChange {
+  const action = "Cannot change the membership";
+  const change = parseOptions(
+    action,
+    MEMBERSHIP_CHANGE,
+    given,
+  ) as MembershipChange;
   const { add = [], update = [] } = change;
-  for (const { id, address } of [...add, ...update]) {
-    assertAddress(`${what}: the address of member ${id}`, address);
-    checkAddress(address);
-  }
-}
-
-/**
- * @param what Start of the error message.
- * @throws {TypeError} If the address is not well-formed text, or empty.
- */
-export function assertAddress(what: string, address: unknown): void {
-  if (typeof address === "string" && address !== "" && isUtf8Text(address)) {
-    return;
-  }
-  throw new TypeError(
-    `${what} is ${JSON.stringify(address)}, expected host:port`,
-  );
+  for (const { address } of [...add, ...update]) checkAddress(address);
+  return change;
 }
 
 const STEP_OF_ROLE = {

@@ -64,9 +64,9 @@ export type ForceOutcome = ForcePlan & Replacement;
  * @throws {RaftError} If a directory cannot be opened.
  */
 export async function planForceNewCluster(
-  options: ForceOptions,
+  given: ForceOptions,
 ): Promise<ForcePlan> {
-  parseOptions("Cannot force a new cluster", OPTIONS, options);
+  const options = parseOptions("Cannot force a new cluster", OPTIONS, given);
   const log = await openPath(options.directory);
   try {
     requireIdle(log);
@@ -89,8 +89,9 @@ export async function planForceNewCluster(
  *   then unchanged.
  */
 export async function forceNewCluster(
-  options: ForceOptions,
+  given: ForceOptions,
 ): Promise<ForceOutcome> {
+  const options = parseOptions("Cannot force a new cluster", OPTIONS, given);
   const path = resolveLinks(options.directory);
   // Check for refusals before locking the directory.
   let plan = await planForceNewCluster(options);

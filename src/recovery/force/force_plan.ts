@@ -8,9 +8,9 @@ import * as z from "zod/mini";
 import { ADDRESS } from "../../codec/kinds/address.ts";
 import { NEW_NAME } from "../../codec/kinds/name.ts";
 import { describeInterruption } from "../../codec/host_records.ts";
+import { PATH } from "../../codec/kinds/path.ts";
 import {
   type OptionShape,
-  text,
   utf8Text,
   wholeNumber,
 } from "../../codec/options.ts";
@@ -79,7 +79,7 @@ export const PLAN_OPTIONS: OptionShape<PlanOptions, PlanOptions> = {
   deployment: z.pipe(utf8Text(), NEW_NAME),
   id: wholeNumber(),
   address: z.optional(z.pipe(utf8Text(), ADDRESS)),
-  others: z.optional(z.array(text())),
+  others: z.optional(z.array(PATH)),
   skipRevisions: z.optional(wholeNumber(1, MAX_SKIP)),
 };
 

@@ -7,6 +7,7 @@ import fs from "node:fs";
 import { basename, dirname } from "node:path";
 import * as z from "zod/mini";
 import { ADDRESS } from "../../codec/kinds/address.ts";
+import { cleanValue } from "../../codec/kinds/confidential.ts";
 import { NEW_NAME } from "../../codec/kinds/name.ts";
 import { PATH } from "../../codec/kinds/path.ts";
 import { nodeFileSystem } from "../../../storage/node/file_system.ts";
@@ -169,11 +170,12 @@ export interface RestoreOutcome extends CheckedBackup {
  * @throws {RangeError} If the file cannot be read.
  * @throws {RaftError} `corrupt` or `unsupportedFormat`.
  */
-export function verifyBackup(
+export async function verifyBackup(
   file: string,
   progress?: ProgressListener,
 ): Promise<CheckedBackup> {
-  return verifyBytes(file, readFile(file), progress);
+  cleanValue(PATH, file, "Cannot verify a backup: the file");
+  return await verifyBytes(file, readFile(file), progress);
 }
 
 async function verifyBytes(
@@ -239,15 +241,12 @@ export async function restore(
  * @throws The errors of {@linkcode restore}.
  */
 export async function prepareRestore(
-  options: RestoreOptions,
+  given: RestoreOptions,
   open: (file: string) => AsyncIterable<Uint8Array> = readFile,
   clock: RecoveryClock = inOwnSecond,
 ): Promise<{ checked: CheckedBackup; conf: ConfState; recovery: Recovery }> {
-  const { file, id, others, progress, skipRevisions } = parseOptions(
-    "Cannot restore",
-    OPTIONS,
-    options,
-  );
+  const options = parseOptions("Cannot restore", OPTIONS, given);
+  const { file, id, others, progress, skipRevisions } = options;
   const main = await verifyBytes(file, open(file));
   const backups = [main];
   for (const other of others) backups.push(await verifyOther(other, main));

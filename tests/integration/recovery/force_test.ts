@@ -112,7 +112,9 @@ describe("force-new-cluster", () => {
     withSite(async (site) => {
       await stoppedTrio(site);
       const before = fingerprint(site.path("3"));
-      const { kept, storageId } = await forceNewCluster(options(site));
+      const { kept, storageId } = await forceNewCluster(
+        options(site, { address: ` ${addressOf(4)}\r` }),
+      );
       assertEquals(fingerprint(kept), before);
       assertEquals((await inspect(kept)).heldBy, null);
       const alone = await startAlone(site);
@@ -123,6 +125,7 @@ describe("force-new-cluster", () => {
       const add = [5, 6].map((id) => ({ id, address: addressOf(id) }));
       const { conf } = await alone.group.changeMembership({ add });
       assertEquals(conf.voters, [4, 5, 6]);
+      assertEquals(conf.addresses[0]?.address, addressOf(4));
       assertEquals(conf.removed, [1, 2, 3]);
       assertEquals(conf.removedAddresses, undefined);
       assertEquals(

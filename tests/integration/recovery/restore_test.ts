@@ -25,6 +25,7 @@ import {
   type Site,
   withSite,
 } from "../../support/recovery/support.ts";
+import { padded, samples } from "../../support/spellings.ts";
 import { until, withTimeout } from "../../support/waiting.ts";
 
 /** Writes a backup of a group to a file. */
@@ -66,6 +67,21 @@ function options(site: Site, more: Partial<RestoreOptions>): RestoreOptions {
 }
 
 describe("restore", () => {
+  it("stores each address as the member reads it", () =>
+    withSite(async (site) => {
+      await makeBackup(site);
+      const members = (await samples(padded("a:1"), 5))
+        .map((address, id) => ({
+          id: id + 7,
+          address: address.replace("1", `${id + 1}`),
+        }));
+      const { conf } = await restore(options(site, { members }));
+      assertEquals(
+        conf.addresses.map(({ address }) => address),
+        members.map(({ address }) => address.trim()),
+      );
+    }));
+
   it("starts a cluster with the state in the backup, including sessions (H70)", () =>
     withSite(async (site) => {
       await makeBackup(site);

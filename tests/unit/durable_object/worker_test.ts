@@ -18,6 +18,7 @@ import { bomb } from "../../support/bomb.ts";
 import { ManualClock } from "../../support/host/manual_clock.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { present } from "../../support/present.ts";
+import { padded, samples } from "../../support/spellings.ts";
 
 const machine = defineMachine({
   state: { total: 0 },
@@ -343,6 +344,15 @@ describe("The URL token", () => {
     await fetch(request, { MEMBER: { ...env.MEMBER, get } });
     return called;
   }
+
+  it("reaches the same witness however its address is spelled", async () => {
+    const path = `/raft${tokenFor(WITNESS.address)}`;
+    for (const address of await samples(padded(WITNESS.address), 5)) {
+      const members = [...SERVERS, { ...WITNESS, address }];
+      const typed = durableWitness({ address, members, secret });
+      assertEquals(await reached(typed, path), await reached(witness, path));
+    }
+  });
 
   it("reaches only its own object, even one that has joined under another URL", async () => {
     for (const base of [url, "wss://old.example"]) {

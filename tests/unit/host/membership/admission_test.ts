@@ -125,8 +125,9 @@ describe("admit()", () => {
       await world.advance(200);
       controller.abort("enough");
       assertEquals(await world.error(state), "enough");
-      for (const address of ["", ...NOT_UTF8]) {
-        await assertRejects(() => leader.admit({ address }), TypeError);
+      // A byte order mark at the start is trimmed.
+      for (const address of ["", ...NOT_UTF8.map((text) => `b${text}`)]) {
+        await assertRejects(() => leader.admit({ address }), RangeError);
       }
     }));
 });
