@@ -104,7 +104,7 @@ async function call<T>(
   schema: z.ZodType<T>,
 ): Promise<T> {
   const body = JSON.stringify(request);
-  const response = await fetch(`${server}/v3/${path}`, {
+  const response = await fetch(new URL(`/v3/${path}`, server), {
     method: "POST",
     body,
   });

@@ -33,10 +33,11 @@ export async function launch(settings: Settings): Promise<void> {
       if (code !== 0) console.log(`member ${id} died. Restart it: ${command}`);
     });
   }
+  const [, put, get] = members.map(({ url }) => quote(`${url}/kv/greeting`));
   console.log(`
 Dashboard: ${members[0]?.url}/
-Try it:    curl -X PUT ${members[1]?.url}/kv/greeting -d hello
-           curl ${members[2]?.url}/kv/greeting
+Try it:    curl -X PUT ${put} -d hello
+           curl ${get}
 
 The members run with --insecure. Ctrl-C stops them, and keeps their data.`);
   process.exit((await Promise.all(exits)).includes(0) ? 0 : 1);
@@ -90,6 +91,11 @@ function ownArguments(): string[] {
   return isBunExecutable ? flags : [...process.execArgv, script, ...flags];
 }
 
-function quote(word: string): string {
-  return /^[\w=:,./-]+$/.test(word) ? word : JSON.stringify(word);
+/** Quotes a word of a command that the user may paste into a shell. */
+export function quote(word: string): string {
+  if (/^(?!=)[\w=:,./-]+$/.test(word)) return word;
+  // A POSIX shell would expand `$` and backticks within double quotes.
+  return process.platform === "win32"
+    ? `"${word}"`
+    : `'${word.replaceAll("'", `'\\''`)}'`;
 }
