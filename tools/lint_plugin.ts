@@ -98,6 +98,36 @@ const messageMatchers: Readonly<Record<string, readonly string[]>> = {
   "src/simulator/workloads/clients.ts": ["#sendQuery"],
 };
 
+/** The only files that may call `JSON.parse`. */
+const jsonParsers: readonly string[] = [
+  // These also call `findJsonLoss`, or serve a caller that does.
+  "contrib/etcd/config/sources.ts",
+  "src/codec/kinds/json.ts",
+  "src/http/body_reader.ts",
+  "src/util/parse_json.ts",
+  // The gateway follows the rules of etcd.
+  "contrib/etcd/etcd/gateway.ts",
+  // These read only what Balsa has written, or a constant.
+  "src/admin/routes/tables/pages.ts",
+  "src/admin/routes/tables/sql_tables.ts",
+  "src/cli/cluster_commands.ts",
+  "src/cli/data_commands.ts",
+  "src/host/engine/host_requests.ts",
+  "src/rpc/client/feed.ts",
+  "src/rpc/client/http.ts",
+  "src/rpc/server/openapi.ts",
+  "src/sqlite/whole_text.ts",
+];
+
+/** The only files that may use the options as given: their schemas clean nothing. */
+const optionCheckers: readonly string[] = [
+  "src/codec/options.ts",
+  "src/rpc/client/mod.ts",
+  "src/simulator/shrink.ts",
+  "src/sqlite/mod.ts",
+  "src/workers/worker.ts",
+];
+
 type FunctionNode =
   | Deno.lint.ArrowFunctionExpression
   | Deno.lint.FunctionDeclaration
@@ -121,6 +151,7 @@ const plugin: Deno.lint.Plugin = {
     "no-top-level-await-in-library": { create: noTopLevelAwaitInLibrary },
     "no-top-level-hook": { create: noTopLevelHook },
     "no-ts-private": { create: noTsPrivate },
+    "one-reader": { create: oneReader },
     "plain-suite": { create: plainSuite },
   },
 };
@@ -395,6 +426,36 @@ function noTopLevelAwaitInLibrary(
     AwaitExpression: check,
     ForOfStatement: (node) => {
       if (node.await) check(node);
+    },
+  };
+}
+
+/** Keeps code from bypassing the readers in `src/codec/kinds/`. */
+function oneReader(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
+  const isOurs = isLibrary(context) || isUnder(context, ["contrib/etcd/"]);
+  // Scripts that the dashboard serves cannot import the readers.
+  const isScript = context.filename.endsWith(".js");
+  if (!isOurs || isScript || isUnder(context, TESTS)) return {};
+  const textOf = (node: Deno.lint.Node) => context.sourceCode.getText(node);
+  return {
+    CallExpression(node) {
+      const isJson = textOf(node.callee) === "JSON.parse";
+      if (isJson && !isUnder(context, jsonParsers)) {
+        const message = "Use parseJsonText, which loses no number or field";
+        context.report({ node, message });
+      }
+      const isDiscarded = isNamed(node.callee, "parseOptions") &&
+        node.parent.type === "ExpressionStatement" &&
+        node.arguments.some((one) => /^(given|options)$/.test(textOf(one)));
+      if (isDiscarded && !isUnder(context, optionCheckers)) {
+        const message = "Use the result of parseOptions, which is cleaned";
+        context.report({ node, message });
+      }
+    },
+    Literal(node) {
+      if (!/\\\/[+*]?\$\/\w*$/.test(textOf(node))) return;
+      if (isUnder(context, ["src/codec/kinds/"])) return;
+      context.report({ node, message: "Use parseBaseUrl to clean a URL" });
     },
   };
 }

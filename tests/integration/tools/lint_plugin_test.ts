@@ -28,6 +28,13 @@ describe("the readability rules", () => {
     ["no-inline-void", "() => { return void run(); };", "void run();"],
     ["no-name-it", "rows.map((it) => 1);", "rows.map((row) => row.it);"],
     ["no-name-it", "for (const [it] of rows);", "run({ it: 1 });"],
+    ["one-reader", "JSON.parse(text);", "parseJsonText(text);"],
+    [
+      "one-reader",
+      "parseOptions(a, b, options);",
+      "c = parseOptions(a, b, options);",
+    ],
+    ["one-reader", 'url.replace(/\\/+$/, "");', 'url.replace(/\\/.*/, "");'],
     ["no-object-call", "Object(a).name;", "Object.keys(a);"],
   ] as const;
   for (const [rule, terse, plain] of cases) {
