@@ -124,7 +124,15 @@ export class TlsPeer {
     respond(randomBytes(32), this.#share);
     const [client, server] = this.#derive("hs", this.#agree(hello));
     [this.#reading, this.#writing] = [client, server];
-    this.#send(MESSAGE.extensions, vector(2));
+    // Bun's client of HTTP/2 requires that the server confirms the protocol.
+    const h2 = extension(
+      EXTENSION.alpn,
+      vector(2, vector(1, Buffer.from("h2"))),
+    );
+    this.#send(
+      MESSAGE.extensions,
+      vector(2, ...hello.includes(h2) ? [h2] : []),
+    );
     this.#authenticate("server", identity, server);
     const next = this.#derive("ap");
     await this.#receive(MESSAGE.finished);
