@@ -81,21 +81,14 @@ const messageMatchers: Readonly<Record<string, readonly string[]>> = {
   "transports/websocket/channel.ts": ["toDialError"],
   // These shorten the message of a parser for arguments or JSON.
   "contrib/etcd/config/sources.ts": ["readConfigFile"],
-  "examples/kv/settings.ts": ["explain", "withFlagNames"],
+  "examples/kv/settings.ts": ["explain"],
   "src/cli/program.ts": ["refusal"],
-  // These escape a text, or hide its paths, keys or numbers, whatever it says.
-  "src/admin/dashboard/report.ts": ["withoutFolders"],
+  // These escape a text, or hide its numbers, whatever it says.
+  "contrib/etcd/util/log.ts": ["format"],
   "src/simulator/shrink.ts": ["withoutNumbers"],
   "src/simulator/world/handlers.ts": ["#record"],
   "src/util/log.ts": ["toLogSink"],
   "src/util/utf8_text.ts": ["toUtf8Text"],
-  // These replace the names of the library's options with a program's flags.
-  "contrib/etcd/util/log.ts": ["#line", "format"],
-  "src/cli/command.ts": ["withFlagNames"],
-  // This adds a caller's flags to the commands that any message suggests.
-  "src/util/quote_words.ts": ["completeCommands"],
-  // The simulator excuses only the failures that its small quota has caused.
-  "src/simulator/workloads/clients.ts": ["#sendQuery"],
 };
 
 /** The only files that may call `JSON.parse`. */

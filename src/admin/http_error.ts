@@ -5,6 +5,8 @@
  */
 import { isRaftError, messageOf, withAction } from "../contracts/errors.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
+import { partsOf, phraseOf, withPhrase, type Words } from "../util/phrase.ts";
+import { isInstance } from "../util/realm.ts";
 import type { ErrorBody } from "./schemas.ts";
 
 /** An error that maps to an HTTP response. */
@@ -21,12 +23,13 @@ export class HttpError extends Error {
   constructor(
     status: number,
     code: string,
-    message: string,
+    message: Words,
     { details = {}, headers = {} }: Partial<
       Pick<HttpError, "details" | "headers">
     > = {},
   ) {
-    super(message);
+    super(`${message}`);
+    withPhrase(this, message);
     this.name = "HttpError";
     this.status = status;
     this.code = code;
@@ -113,6 +116,12 @@ export async function requireQuorum(
   });
 }
 
+/** Returns the parts of each text, unless `balsa` has nothing to format. */
+export function listParts(all: readonly Words[]): { parts?: unknown[] } {
+  const parts = all.map(partsOf);
+  return parts.flat().some((one) => one.command ?? one.option) ? { parts } : {};
+}
+
 /** Returns the `code` in the response for a failed request. */
 export function errorCode(error: unknown): string {
   return error instanceof HttpError || isRaftError(error)
@@ -127,7 +136,8 @@ export function errorCode(error: unknown): string {
  */
 export function describeFailure(error: unknown, method: string): HttpFailure {
   const isWrite = !SAFE_METHODS.has(method);
-  const text = { code: errorCode(error), message: messageOf(error) };
+  const fields = isInstance(error, Error) && listParts([phraseOf(error)]);
+  const text = { code: errorCode(error), message: messageOf(error), ...fields };
   if (error instanceof HttpError) {
     const { details, headers, status } = error;
     const outcome = isWrite ? "notAppended" : undefined;

@@ -148,8 +148,9 @@ export type UploadBody = z.infer<typeof uploadSchema>;
 export const explanationSchema = z.object({
   serving: z.boolean(),
   reasons: z.array(z.string()),
+  /** Reserved for `balsa`. */
+  parts: z.array(z.unknown()).optional(),
 });
-export type ExplanationBody = z.infer<typeof explanationSchema>;
 
 /** Response of `GET /groups`. */
 export const groupsSchema = z.object({
@@ -176,6 +177,8 @@ export const groupsSchema = z.object({
   })),
   /** The creations, restores, moves and deletions under way, and how to end each. */
   pending: z.array(z.string()),
+  /** Reserved for `balsa`. */
+  parts: z.array(z.unknown()).optional(),
 });
 export type GroupsBody = z.infer<typeof groupsSchema>;
 export type GroupBody = GroupsBody["groups"][number];

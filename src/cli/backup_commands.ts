@@ -180,6 +180,7 @@ export async function runGroupMove(call: Invocation): Promise<CliExitCode> {
     const command = {
       endpoints: destination.endpoints,
       toTokenFile: call.toTokenFile,
+      reader: call.reader,
       ...MOVE_FLAG_NAMES,
     };
     return await moveGroupAmong(name, options, command).catch((error) => {

@@ -22,12 +22,12 @@ import {
   snapshotSchema,
   statusSchema,
 } from "../admin/schemas.ts";
+import { formatReceived } from "../http/admin_client.ts";
 import { type Describe, formatter, type Invocation } from "./command.ts";
 import { type CliExitCode, EXIT, ExitError, usage } from "./exit.ts";
 import { isId } from "./forms.ts";
 import { formatMs, formatTable, progressBar, showProgress } from "./output.ts";
 import { jsonPost, ResponseError } from "./servers.ts";
-import { repeatFlags } from "./suggestions.ts";
 
 /** Polling interval of `ready --wait`. */
 const POLL_MS = 250;
@@ -219,7 +219,7 @@ const transferred = formatter(
 /** `groups` */
 export const formatGroups: Describe = formatter(
   groupsSchema,
-  ({ groups, pending }) => [
+  ({ groups, parts, pending }, reader) => [
     ...formatTable([
       ["GROUP", "LEADER", "MEMBERS", "SIZE", "WRITES/S", "PROBLEMS"],
       ...groups.map((group) => [
@@ -232,7 +232,8 @@ export const formatGroups: Describe = formatter(
       ]),
     ]),
     ...groups.length > 1 ? ["", ...summarizeGroups(groups)] : [],
-    ...pending.length > 0 ? ["", ...pending] : [],
+    ...pending.length > 0 ? [""] : [],
+    ...pending.map((text, at) => formatReceived(reader, text, parts?.[at])),
   ],
 );
 
@@ -308,7 +309,7 @@ function refuseLostReturn(name: string, { groups, pending }: GroupsBody): void {
 function showDeletion(
   call: Invocation,
   name: string,
-  { deployment = "", groups, pending }: GroupsBody,
+  { deployment = "", groups, parts, pending }: GroupsBody,
 ): CliExitCode {
   const group = groups.find(({ selector }) => selector === name);
   const changes = pending.filter((text) =>
@@ -330,14 +331,17 @@ function showDeletion(
           writesPerSecond ?? 0
         } writes per second`,
       ],
-      ...changes.map((text) => `  ${text}`),
+      ...changes.map((text) =>
+        `  ${formatReceived(call.reader, text, parts?.[pending.indexOf(text)])}`
+      ),
       `Nothing was changed. To delete it, run ${
         formatCommand(call.name, [name], {
           force: call.flags.has("force"),
           yes: true,
+          ...call.reader.flags,
         })
       }`,
-    ].map((line) => repeatFlags(call, line)),
+    ],
   );
   return EXIT.data;
 }
@@ -378,9 +382,11 @@ export const formatStatus: Describe = formatter(
 /** `explain` */
 export const formatExplanation: Describe = formatter(
   explanationSchema,
-  ({ reasons, serving }) => [
+  ({ parts, reasons, serving }, reader) => [
     serving ? "this member can serve" : "this member cannot serve",
-    ...reasons.map((reason) => `- ${reason}`),
+    ...reasons.map((text, at) =>
+      `- ${formatReceived(reader, text, parts?.[at])}`
+    ),
   ],
 );
 

@@ -14,12 +14,10 @@ import {
   Invocation,
   type ParsedCommand,
   type Program,
-  withFlagNames,
 } from "./command.ts";
 import { EXIT, ExitError, usage } from "./exit.ts";
 import { checkForm } from "./forms.ts";
 import type { CommandIo } from "./process_io.ts";
-import { repeatFlags } from "./suggestions.ts";
 import { type Lines, lostOutput, Terminal } from "./terminal.ts";
 
 /** The commands that every program has. */
@@ -116,10 +114,6 @@ async function runCommand(
     const code = await command.run(call);
     return command.isServer === true ? code : await finish(code, io);
   } catch (error) {
-    if (error instanceof ExitError && command.isServer !== true) {
-      error.message = repeatFlags(call, withFlagNames(error.message, command));
-      error.json = withFlagNames(error.json, command);
-    }
     throw withHint(error, program, name);
   }
 }

@@ -11,12 +11,12 @@ import { buffer } from "node:stream/consumers";
 import { sqlOutputSchema } from "../admin/routes/tables/schemas.ts";
 import { findControl, splitSql } from "../codec/sql_text.ts";
 import { messageOf } from "../contracts/errors.ts";
+import { formatFor, suggest } from "../util/suggestions.ts";
 import type { Invocation } from "./command.ts";
 import { formatCell } from "./data_commands.ts";
 import { type CliExitCode, EXIT, ExitError } from "./exit.ts";
 import { formatTable, showProgress } from "./output.ts";
 import { ResponseError } from "./servers.ts";
-import { repeatFlags } from "./suggestions.ts";
 
 /**
  * Timeout of a request. It is longer than a member allows for the largest
@@ -53,11 +53,9 @@ async function prompt(call: Invocation, input: Readable): Promise<CliExitCode> {
   let text = "";
   for await (const line of lines) {
     if (text === "" && /^\s*\./.test(line)) {
+      const data = formatFor(call.reader, suggest("data"));
       io.err(
-        repeatFlags(
-          call,
-          "Cannot run dot commands. `balsa data` lists the tables, and Ctrl+D quits",
-        ),
+        `Cannot run dot commands. ${data} lists the tables, and Ctrl+D quits`,
       );
     } else text += `${line}\n`;
     const state = classify(text);
@@ -116,11 +114,9 @@ async function send(
     if (changes !== undefined) io.out(`rows changed: ${changes}`);
   }
   if (isTruncated) {
+    const data = suggest("data", ["TABLE"], { json: true });
     io.err(
-      repeatFlags(
-        call,
-        "More rows were omitted: use LIMIT, or `balsa data TABLE --json`",
-      ),
+      `More rows were omitted: use LIMIT, or ${formatFor(call.reader, data)}`,
     );
   }
   return EXIT.ok;

@@ -7,6 +7,8 @@ import { describeIoError } from "../../storage/common/errors.ts";
 import { isRaftError } from "../contracts/errors.ts";
 import { ToolError } from "../recovery/tool_error.ts";
 import { isInstance } from "../util/realm.ts";
+import { phraseOf } from "../util/phrase.ts";
+import { formatFor } from "../util/suggestions.ts";
 import * as backup from "./backup_commands.ts";
 import type { Invocation } from "./command.ts";
 import { type CliExitCode, EXIT, ExitError } from "./exit.ts";
@@ -31,9 +33,14 @@ export async function runTool(
     const isOurs = isRaftError(error) || error instanceof ToolError ||
       isInstance(error, RangeError) || isInstance(error, TypeError);
     const message = isOurs
-      ? error.message
+      ? formatFor(call.reader, phraseOf(error))
       : `Cannot run "${call.name}": ${describeIoError(error)}`;
-    throw new ExitError(toExitCode(error), message, error, toJson(error));
+    throw new ExitError(
+      toExitCode(error),
+      message,
+      error,
+      toJson(error, message),
+    );
   }
 }
 
@@ -44,8 +51,8 @@ function toExitCode(error: unknown): CliExitCode {
   return isRefused ? EXIT.data : EXIT.failed;
 }
 
-function toJson(error: unknown): string | undefined {
+function toJson(error: unknown, message: string): string | undefined {
   if (!isRaftError(error)) return undefined;
-  const { code, file, message, offset } = error;
+  const { code, file, offset } = error;
   return JSON.stringify({ error: { code, message, file, offset } });
 }

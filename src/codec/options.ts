@@ -13,6 +13,7 @@ import {
   describeValue,
 } from "../util/describe_value.ts";
 import { isObject } from "../util/is_object.ts";
+import { nameOption, phrase, phraseError, type Words } from "../util/phrase.ts";
 import { isUtf8Text, UTF8_TEXT } from "../util/utf8_text.ts";
 
 /**
@@ -169,8 +170,8 @@ export function parseOptions<Schema extends z.ZodMiniType>(
   }
   const [issue] = issues;
   if (issue === undefined) throw parsed.error;
-  const message = `${action}: ${describeIssue(issue)}`;
-  throw isTypeError(issue) ? new TypeError(message) : new RangeError(message);
+  const words = phrase`${action}: ${describeIssue(issue)}`;
+  throw phraseError(isTypeError(issue) ? TypeError : RangeError, words);
 }
 
 /**
@@ -250,13 +251,14 @@ function isTypeError(issue: z.core.$ZodIssue): boolean {
   return !(expectsNumber && typeof issue.input === "number");
 }
 
-function describeIssue(issue: z.core.$ZodIssue): string {
+function describeIssue(issue: z.core.$ZodIssue): Words {
+  const name = toDotPath(issue.path);
   const subject = issue.path.length === 0
     ? "the options are"
-    : toDotPath(issue.path);
+    : nameOption(name, name);
   const verb = issue.path.length === 0 ? "" : "is ";
   const found = describeInput(issue, verb);
-  return `${subject} ${found}, expected ${issue.message}`;
+  return phrase`${subject} ${found}, expected ${issue.message}`;
 }
 
 function describeInput(issue: z.core.$ZodIssue, verb: string): string {

@@ -6,6 +6,13 @@
  */
 import type { LogIndex, MemberId } from "../core/types.ts";
 import { brandClass } from "../util/brand.ts";
+import {
+  Phrase,
+  phrase,
+  type PhrasePart,
+  withPhrase,
+  type Words,
+} from "../util/phrase.ts";
 import { isInstance } from "../util/realm.ts";
 
 /**
@@ -520,6 +527,8 @@ export interface Wording {
   /** What has failed, such as `Cannot read`. */
   readonly action: string;
   readonly reason: string;
+  /** The reason with its fields, if it has any. */
+  readonly parts?: readonly PhrasePart[] | undefined;
 }
 
 /** The key of an error's wording, which is hidden from applications. */
@@ -556,6 +565,8 @@ export function toErrorData(error: RaftError): ErrorData {
 
 export function fromErrorData(data: ErrorData, cause?: unknown): RaftError {
   const error = new RaftError(data.code, data.message, { ...data, cause });
+  const { action = "", parts } = data.wording ?? {};
+  if (parts) withPhrase(error, phrase`${action}: ${new Phrase(...parts)}`);
   return Object.defineProperty(error, WORDING, { value: data.wording });
 }
 
@@ -576,10 +587,12 @@ export function copyError(
 export function actionError(
   code: RaftErrorCode,
   action: string,
-  reason: string,
+  reason: Words,
   options: RaftErrorOptions = {},
 ): RaftError {
-  const [message, wording] = [`${action}: ${reason}`, { action, reason }];
+  const message = `${action}: ${reason}`;
+  const parts = typeof reason === "string" ? undefined : reason.parts;
+  const wording = { action, reason: `${reason}`, parts };
   return fromErrorData({ ...options, code, message, wording }, options.cause);
 }
 
@@ -590,9 +603,9 @@ export function actionError(
 export function withAction(
   cause: RaftError,
   action: string,
-  changes: RaftErrorOptions & { readonly reason?: string } = {},
+  changes: RaftErrorOptions & { readonly reason?: Words } = {},
 ): RaftError {
-  const { reason = reasonOf(cause) } = changes;
+  const { reason = phraseReason(cause) } = changes;
   const options = { ...toErrorData(cause), cause, ...changes };
   return actionError(cause.code, action, reason, options);
 }
@@ -607,8 +620,15 @@ export function reasonOf(error: RaftError): string {
   return toErrorData(error).wording?.reason ?? error.message;
 }
 
+function phraseReason(error: RaftError): Words {
+  const parts = toErrorData(error).wording?.parts;
+  return parts ? new Phrase(...parts) : reasonOf(error);
+}
+
 /** Returns the whole message, for use in the middle of another one. */
-export function toClause(error: RaftError): string {
+export function toClause(error: RaftError): Words {
   const action = actionOf(error)?.replace(/^./, (first) => first.toLowerCase());
-  return action === undefined ? error.message : `${action}: ${reasonOf(error)}`;
+  return action === undefined
+    ? error.message
+    : phrase`${action}: ${phraseReason(error)}`;
 }

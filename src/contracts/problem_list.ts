@@ -5,7 +5,15 @@
  * @module
  */
 import type { Problem } from "./problems.ts";
+import type { StopReason } from "./status.ts";
 import { abbreviate, escapeControls, type Log } from "../util/log.ts";
+import {
+  partsOf,
+  Phrase,
+  phraseOf,
+  privately,
+  type Words,
+} from "../util/phrase.ts";
 
 type ProblemSource = () => readonly Problem[];
 
@@ -18,9 +26,23 @@ const MAX_MESSAGE_LENGTH = 2_000;
 export const QUOTA_ADVICE =
   "Delete data, or raise limits.maxStateBytes if it is set, and otherwise add memory";
 
+/** The stop reasons that quote no other error, and so have no paths. */
+const PUBLIC_STOPS = ["stopped", "removed", "replacedDisk", "diverged"];
+
 /** Returns the text that the log, `explain()` and the dashboard all show. */
-export function formatProblem({ code, message }: Problem): string {
-  return `${code}: ${escapeControls(abbreviate(message, MAX_MESSAGE_LENGTH))}`;
+export function formatProblem(problem: Problem): Words {
+  const { code, message } = problem;
+  const words = code === "custom" ? privately(message) : phraseOf(problem);
+  const parts = partsOf(words).map((part) => ({
+    ...part,
+    text: escapeControls(abbreviate(part.text, MAX_MESSAGE_LENGTH)),
+  }));
+  return new Phrase({ text: `${code}: ` }, ...parts);
+}
+
+export function formatStop({ code, message }: StopReason): Words {
+  if (PUBLIC_STOPS.includes(code)) return message;
+  return privately(message, `${code} [see the log]`);
 }
 
 export class ProblemList {
@@ -67,7 +89,7 @@ export class ProblemList {
     const warn = ({ cause, code }: Problem, text: string) =>
       log.write("warn", code, `${log.subject}: ${text}`, { cause });
     for (const old of ended) warn(old, `resolved: ${identify(old)}`);
-    for (const problem of begun) warn(problem, formatProblem(problem));
+    for (const problem of begun) warn(problem, `${formatProblem(problem)}`);
     if (begun.length + ended.length > 0) this.#onChange?.();
     return this.#known;
   }

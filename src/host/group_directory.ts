@@ -6,6 +6,7 @@
  */
 import type { GroupId } from "../core/types.ts";
 import { formatSelector } from "../util/group_selector.ts";
+import type { Words } from "../util/phrase.ts";
 
 /** A host of the catalog, and its role in the catalog's groups. */
 interface ListedHost {
@@ -18,7 +19,7 @@ export interface GroupListing {
   /** Returns the group to which a name refers now. */
   findGroup(name: string): GroupId | undefined;
   /** Describes the operation that is under way for a name. */
-  describePending(name: string): string | undefined;
+  describePending(name: string): Words | undefined;
   isReserved(group: GroupId): boolean;
   listHosts(group: GroupId): readonly ListedHost[];
 }
@@ -99,7 +100,7 @@ export class GroupDirectory {
   }
 
   /** Returns where a group is moving, and how to end that move. */
-  describeMove(group: GroupId): string | undefined {
+  describeMove(group: GroupId): Words | undefined {
     return this.#listing?.describePending(this.nameOf(group) ?? "");
   }
 

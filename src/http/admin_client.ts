@@ -11,10 +11,12 @@ import { actionError, messageOf, type RaftError } from "../contracts/errors.ts";
 import { clip } from "../util/clip.ts";
 import { isLocalError, unwrapFetchError } from "../util/fetch_errors.ts";
 import { parseOrNull } from "../util/parse_json.ts";
+import { Phrase } from "../util/phrase.ts";
 import { proxyHint } from "../util/proxy.ts";
 import { readChunks } from "../util/read_chunks.ts";
 import { redactUrls } from "../util/redact.ts";
 import { describeRedirect } from "../util/redirects.ts";
+import { formatFor, type Reader } from "../util/suggestions.ts";
 import { within } from "../util/timers.ts";
 import {
   adviseOnCode,
@@ -59,6 +61,8 @@ export interface AdminClientOptions {
   /** What errors call the cluster, such as `source`. */
   readonly role?: string;
   readonly names?: SettingNames | undefined;
+  /** The command for which the messages of members are formatted. */
+  readonly reader?: Reader | undefined;
   /** Cancels all requests, which then reject with its reason. */
   readonly signal?: AbortSignal | undefined;
 }
@@ -81,12 +85,21 @@ export interface FailedResponse {
   readonly message: string;
 }
 
+const TEXTS = z.array(z.string());
+const FLAGS = z.record(z.string(), z.union([z.string(), z.boolean(), TEXTS]));
+const PARTS = z.array(z.object({
+  text: z.string(),
+  option: z.optional(z.string()),
+  command: z.optional(z.tuple([z.string(), TEXTS, FLAGS])),
+}));
+
 const MEMBER_ERROR = z.object({
   code: z.string(),
   message: z.string(),
   outcome: z.optional(z.enum(["notAppended", "unknown"])),
   movedTo: z.optional(z.string()),
   data: z.optional(z.unknown()),
+  parts: z.optional(z.array(z.unknown())),
 });
 const ERROR_BODY = z.object({ error: MEMBER_ERROR });
 
@@ -101,6 +114,16 @@ const MAX_EXCERPT_LENGTH = 200;
 /** Returns the error in a response's body, if a member has written it. */
 export function parseMemberError(body: string): MemberError | undefined {
   return ERROR_BODY.safeParse(parseOrNull(body)).data?.error;
+}
+
+/** Formats a text from a member, which sends `parts` only if it has fields. */
+export function formatReceived(
+  reader: Reader | undefined,
+  text: string,
+  parts: unknown,
+): string {
+  const { data } = PARTS.safeParse(parts);
+  return data ? formatFor(reader, new Phrase(...data)) : text;
 }
 
 /**
@@ -211,13 +234,16 @@ export class AdminClient {
     const url = `${this.#address.url}`;
     const error = parseMemberError(body);
     if (error !== undefined) {
-      const { code, data, message } = error;
+      const { code, data, parts } = error;
+      const { reader } = this.#options;
+      const message = formatReceived(reader, error.message, parts?.[0]);
       const text = data === undefined
         ? message
         : `${message}; data: ${JSON.stringify(data)}`;
       const hasSentToken = Object.keys(this.#address.headers ?? {})
         .some((name) => name.toLowerCase() === "authorization");
-      const advice = adviseOnCode(code, this.#names, hasSentToken, url);
+      const words = adviseOnCode(code, this.#names, hasSentToken, url);
+      const advice = formatFor(reader, words);
       return { status, body, error, text, advice, message: text + advice };
     }
     const redirect = describeRedirect(response, response.url || url);

@@ -4,6 +4,8 @@
  * @module
  */
 import { messageOf } from "../contracts/errors.ts";
+import { phrase, type Words } from "../util/phrase.ts";
+import { suggest } from "../util/suggestions.ts";
 
 /** What the user's settings are called: flags of a command, or options of a call. */
 export interface SettingNames {
@@ -46,7 +48,7 @@ export function adviseOnCode(
   names: SettingNames,
   hasSentToken: boolean,
   url: string,
-): string {
+): Words {
   if (code === "unauthorized") {
     // A server that requires a client certificate responds with the same code.
     const cert = url.startsWith("https://") ? `, or ${names.cert}` : "";
@@ -55,7 +57,7 @@ export function adviseOnCode(
       : `; use ${names.credentials}`;
   }
   if (code === "noSuchGroup") {
-    return "; `balsa groups` lists the groups";
+    return phrase`; ${suggest("groups")} lists the groups`;
   }
   return code === "unknownRoute"
     ? `; check the mount path in ${names.url} (the built-in admin server has none)`

@@ -10,6 +10,7 @@ import {
 } from "../contracts/errors.ts";
 import type { MachineVersions } from "../contracts/state_machine.ts";
 import { describeFound } from "../util/describe_value.ts";
+import { phrase, phraseRefusal } from "../util/phrase.ts";
 
 /**
  * Returns the versions of a machine with a `commandVersion`, or else `null`.
@@ -59,7 +60,9 @@ export function incompatibleError(
   return actionError(
     "machineFailed",
     `Cannot ${action}`,
-    `the member's release cannot use the state. Roll it back or correct it (${versions.problem})`,
+    phrase`the member's release cannot use the state. Roll it back or correct it (${
+      phraseRefusal(versions)
+    })`,
   );
 }
 

@@ -10,9 +10,6 @@ export type Flags = Readonly<
   Record<string, string | boolean | readonly string[] | undefined>
 >;
 
-/** A word as {@linkcode quoteWords} prints it. */
-const WORD = /(?:[\w.:=/,-]|'[^'`]*'|\\'|\$'(?:[^'`\\]|\\[^`])*')+/g;
-
 export function quoteWords(words: readonly string[]): string {
   return words.map((word) => {
     // zsh expands a leading equals sign.
@@ -49,31 +46,6 @@ export function formatCommand(
   flags?: Flags,
 ): string {
   return `\`${formatCommandLine(command, operands, flags)}\``;
-}
-
-/**
- * Adds flags to the commands in a text, because a member does not know how an
- * operator reaches it. A command keeps the flags that it already has.
- *
- * @param flagsOf Gets the words of a command, still quoted.
- */
-export function completeCommands(
-  message: string,
-  flagsOf: (words: readonly string[]) => Flags,
-): string {
-  // A name before a command may open a backtick, which that command must not close.
-  const command = new RegExp(`\`balsa((?: ${WORD.source})+)\`(?!balsa )`, "g");
-  return message.replace(command, (_, line: string) => {
-    const words: string[] = line.match(WORD) ?? [];
-    const end = words.includes("--") ? words.indexOf("--") : words.length;
-    const present = words.slice(0, end)
-      .map((word) => /^\$?'?--([a-z-]+)/.exec(word)?.[1]);
-    const missing = Object.entries(flagsOf(words))
-      .filter(([name]) => !present.includes(name));
-    const added = toWords(Object.fromEntries(missing));
-    words.splice(end, 0, ...added.map((word) => quoteWords([word])));
-    return `\`balsa ${words.join(" ")}\``;
-  });
 }
 
 /** With `=`, a value that starts with a dash cannot be taken for a flag. */

@@ -285,9 +285,10 @@ export class RemoteGroup<C, R, Q, A, E>
     const { explanation: { reasons, serving }, status } = this.#view;
     const own = this[PROBLEMS].review().map(formatProblem);
     const explanation = { serving, reasons: [...reasons, ...own] };
-    return this.#isDraining
+    const all = this.#isDraining
       ? explainDraining(status, explanation)
       : explanation;
+    return { serving, reasons: all.reasons.map(String) };
   }
 
   drain(): void {

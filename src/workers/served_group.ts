@@ -9,16 +9,13 @@ import type { FeedPosition } from "../host/feed/watch.ts";
 import type { LocalGroup } from "../host/local_group.ts";
 import type { BackupOptions } from "../host/options.ts";
 import type { GroupBackup } from "../host/snapshots/backup.ts";
-import type {
-  Explanation,
-  GroupEvent,
-  GroupStatus,
-} from "../contracts/status.ts";
+import type { GroupEvent, GroupStatus } from "../contracts/status.ts";
 import type { CallNames, NamedCall } from "../contracts/named_calls.ts";
 import { isObject } from "../util/is_object.ts";
 import type { RpcChannel, ThreadCall } from "./rpc_channel.ts";
 import type { Problem } from "../contracts/problems.ts";
 import { setNewest } from "../util/maps.ts";
+import type { WordedExplanation } from "../host/health/explanation.ts";
 
 /** A call of a method of a group, or of one of its sessions. */
 export interface GroupCall {
@@ -40,7 +37,7 @@ export type GroupReply<T> = readonly [result: T, appliedIndex: LogIndex];
 /** The state of a group at an instant. */
 export interface ServedState {
   readonly status: GroupStatus;
-  readonly explanation: Explanation;
+  readonly explanation: WordedExplanation;
   readonly problems: readonly Problem[];
   /** The methods of `commands` and `queries`. */
   readonly names: CallNames;

@@ -24,6 +24,7 @@ import { flushDriveCache, isMacOs } from "./drive_cache.ts";
 import { type DirectoryLock, lockDirectory } from "./lock.ts";
 import { retryWhileHeld } from "./retry.ts";
 import { isInstance } from "../../src/util/realm.ts";
+import { privately, worded } from "../../src/util/phrase.ts";
 
 export { retryWhileHeld };
 
@@ -146,10 +147,11 @@ export function checkPermissions(directory: string): Problem[] {
   if ((mode & 0o002) === 0) return [];
   return [{
     code: "directoryWritable",
-    message:
-      `every user of this host can forge or replace the data in "${directory}", which has mode ${
-        mode.toString(8)
-      }: run \`chmod o-rwx\` on it, or move the data if the directory is shared`,
+    ...worded`every user of this host can forge or replace the data in ${
+      privately(`"${directory}"`, "the data directory")
+    }, which has mode ${
+      mode.toString(8)
+    }: run \`chmod o-rwx\` on it, or move the data if the directory is shared`,
   }];
 }
 

@@ -23,6 +23,12 @@ import { Probes } from "./probes.ts";
 import { type FindIps, resolveHosts } from "./resolve.ts";
 import { SecretChannels } from "./secret.ts";
 import { addOnAbort, removeOnAbort } from "../../src/util/aborts.ts";
+import {
+  phrase,
+  privately,
+  worded,
+  type Words,
+} from "../../src/util/phrase.ts";
 import { sleep, Ticker } from "../../src/util/timers.ts";
 import { Tasks } from "../../src/util/tasks.ts";
 import type {
@@ -92,7 +98,7 @@ export class LinkTransport implements Transport {
   #started: Started | undefined;
   #handler: TransportHandler | undefined;
   /** Why the last reload of the shared secrets failed. */
-  #secretFailure: string | undefined;
+  #secretFailure: Words | undefined;
   #closed: Promise<void> | undefined;
 
   /**
@@ -133,12 +139,18 @@ export class LinkTransport implements Transport {
     for (const link of this.#links.values()) problems.push(...link.problems());
     const { credentials } = this;
     if (this.#secretFailure !== undefined) {
-      problems.push({ code: "secretUnreadable", message: this.#secretFailure });
+      problems.push({
+        code: "secretUnreadable",
+        ...worded`${this.#secretFailure}`,
+      });
     }
     if (credentials === undefined) return problems;
     const { expiresAt, problem, renewBy } = credentials;
     if (problem !== null) {
-      problems.push({ code: "certificateRefused", message: problem });
+      problems.push({
+        code: "certificateRefused",
+        ...worded`${privately(problem)}`,
+      });
     }
     if (Date.now() >= renewBy) {
       const end = new Date(expiresAt).toISOString();
@@ -350,10 +362,10 @@ export class LinkTransport implements Transport {
       this.#secretFailure = undefined;
     } catch (error) {
       const problem = this.#secretFailure =
-        `the host cannot reload its secret, so new connections fail: ${
-          messageOf(error)
+        phrase`the host cannot reload its secret, so new connections fail: ${
+          privately(messageOf(error))
         }`;
-      this.#refused(address, "ownCredentials", problem);
+      this.#refused(address, "ownCredentials", `${problem}`);
     }
   }
 

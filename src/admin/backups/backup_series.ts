@@ -18,6 +18,7 @@ import { joinSignals, unlessAborted } from "../../util/aborts.ts";
 import type { Clock } from "../../util/clock.ts";
 import { describeGroups } from "../../util/describe_groups.ts";
 import { logOf } from "../../util/log.ts";
+import { privately, worded, type Words } from "../../util/phrase.ts";
 import { redactUrls } from "../../util/redact.ts";
 import { sleep } from "../../util/timers.ts";
 import type { BackupSource } from "./backup_sources.ts";
@@ -356,12 +357,16 @@ function describeFailed(source: BackupSource, error: unknown): Problem {
   // A `RaftError` comes from a group, and any other error from the destination,
   // which may quote a signed URL.
   const advice = isRaftError(error) ? "" : ", so check its destination";
-  return describeOverdue(source, redactUrls(messageOf(error)), advice);
+  return describeOverdue(source, describeError(error), advice);
+}
+
+function describeError(error: unknown): Words {
+  return privately(redactUrls(messageOf(error)));
 }
 
 function describeOverdue(
   source: BackupSource,
-  reason: string,
+  reason: Words,
   advice = "",
 ): Problem {
   const backup = source.scope === "host"
@@ -369,19 +374,18 @@ function describeOverdue(
     : "a backup";
   return {
     code: "backupOverdue",
-    subject: reason,
-    message: `${backup} is overdue${advice}: ${reason}`,
+    subject: `${reason}`,
+    ...worded`${backup} is overdue${advice}: ${reason}`,
   };
 }
 
 function describeOmitted(omitted: readonly OmittedGroup[]): Problem {
   const subject = describeGroups(omitted);
-  const reason = messageOf(omitted[0]?.error);
+  const reason = describeError(omitted[0]?.error);
   return {
     code: "backupOverdue",
     subject,
-    message:
-      `the backups do not include ${subject}, so the last complete backups are kept: ${reason}`,
+    ...worded`the backups do not include ${subject}, so the last complete backups are kept: ${reason}`,
   };
 }
 
@@ -396,9 +400,8 @@ function describeLostHistory(name: string): Problem {
 function describeUndeleted(name: string, error: unknown): Problem {
   return {
     code: "retentionFailed",
-    message:
-      `cannot delete the old backup ${name}, so the destination fills up: ${
-        redactUrls(messageOf(error))
-      }`,
+    ...worded`cannot delete the old backup ${name}, so the destination fills up: ${
+      describeError(error)
+    }`,
   };
 }

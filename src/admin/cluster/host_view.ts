@@ -23,6 +23,7 @@ import type {
 } from "../../host/raft_group.ts";
 import type { NamedGroup } from "../../util/describe_groups.ts";
 import { nameGroup, parseSelector } from "../../util/group_selector.ts";
+import { phrase, type Words } from "../../util/phrase.ts";
 import { sleep } from "../../util/timers.ts";
 import { type HttpError, noSuchGroup, unavailable } from "../http_error.ts";
 
@@ -113,7 +114,7 @@ export class HostView {
   }
 
   /** Describes the creations, restores and deletions that are under way. */
-  pending(): string[] {
+  pending(): Words[] {
     const entries = this.#ofCatalog?.groups.list.all.values() ?? [];
     return [...entries].flatMap((entry) => describePending(entry) ?? []);
   }
@@ -139,8 +140,8 @@ export class HostView {
    * Describes all groups' problems. One that several groups share,
    * such as a full disk, appears only for the first of them.
    */
-  describeProblems(redact = (text: string) => text): string[] {
-    const texts = new Map<string, string>();
+  describeProblems(): Words[] {
+    const texts = new Map<string, Words>();
     let hasHostProblems = false;
     for (const { group, member, selector } of this.list()) {
       const prefix = group === this.first ? "" : `in group ${selector}: `;
@@ -150,7 +151,8 @@ export class HostView {
         : member.problems();
       hasHostProblems ||= member.status().stopped === null;
       for (const text of problems.map(formatProblem)) {
-        if (!texts.has(text)) texts.set(text, prefix + redact(text));
+        const key = `${text}`;
+        if (!texts.has(key)) texts.set(key, phrase`${prefix}${text}`);
       }
     }
     const all = [...texts.values()];

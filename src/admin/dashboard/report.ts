@@ -4,10 +4,13 @@
  * @module
  */
 import * as z from "zod";
+import { formatStop } from "../../contracts/problem_list.ts";
 import type { GroupEvent } from "../../contracts/status.ts";
-import { accessOf } from "../../host/access.ts";
+import { accessOf, explainWithFields } from "../../host/access.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
 import { type HostView, releaseProblem } from "../cluster/host_view.ts";
+import { abbreviate } from "../../util/log.ts";
+import { partsOf, phrase, type Words } from "../../util/phrase.ts";
 import { SLOTS, type Traffic } from "./traffic.ts";
 
 /** Number of events that a member remembers, and that a dashboard shows. */
@@ -17,6 +20,8 @@ export const MAX_EVENTS = 100;
  * normally reported every second.
  */
 const STALLED_MS = 10_000;
+/** A reason can quote user data, and travels in every report. */
+const MAX_TEXT_LENGTH = 2_500;
 
 const text = z.string();
 const number = z.number();
@@ -108,7 +113,7 @@ export class Reporter {
     const { id, role, snapshotBytes, term } = status;
     const usage = this.#view.usage();
     const { maxStateBytes, stateBytes } = usage ?? status;
-    const { reasons, serving } = group.explain();
+    const { reasons, serving } = explainWithFields(group);
     // The members of a quiesced group send nothing, so a long silence is not a
     // failure, even just after the group has woken.
     const isAlive = (other: number) =>
@@ -131,9 +136,9 @@ export class Reporter {
         isAlive(one.id) ? { ...one, lastContactMs: 0 } : one
       ),
       serving,
-      reasons: reasons.map(withoutFolders),
-      stopped: stopped === null ? null : withoutFolders(stopped.message),
-      problems: this.#view.describeProblems(withoutFolders),
+      reasons: reasons.map(formatPublicly),
+      stopped: stopped === null ? null : formatPublicly(formatStop(stopped)),
+      problems: this.#view.describeProblems().map(formatPublicly),
       at: Date.now(),
       reads: this.#traffic.latest("read"),
       writes: this.#traffic.latest("write"),
@@ -147,7 +152,9 @@ export class Reporter {
       unready: unready === undefined ? null : {
         group: unready.group,
         name: unready.selector,
-        reasons: unready.member?.explain().reasons.map(withoutFolders) ?? [],
+        reasons: unready.member
+          ? explainWithFields(unready.member).reasons.map(formatPublicly)
+          : [],
       },
     };
   }
@@ -158,7 +165,7 @@ export class Reporter {
     this.#add(id, "start", `Member ${id} started`);
     for await (const event of group.events()) {
       const text = this.#describe(event, `Member ${id}`);
-      if (text !== undefined) this.#add(id, event.type, withoutFolders(text));
+      if (text !== undefined) this.#add(id, event.type, formatPublicly(text));
     }
   }
 
@@ -171,7 +178,7 @@ export class Reporter {
   }
 
   /** Returns `undefined` for an event that is not useful to most readers. */
-  #describe(event: GroupEvent, me: string): string | undefined {
+  #describe(event: GroupEvent, me: string): Words | undefined {
     switch (event.type) {
       case "leader":
         // Each member starts without a leader.
@@ -184,13 +191,13 @@ export class Reporter {
         if (event.conf.voters.length === 0) return undefined;
         return `The voters are ${event.conf.voters.join(", ")}`;
       case "peer": {
-        const { id, reason, state } = event;
+        const { id, state } = event;
         if (state === "connected") {
           this.#connected.add(id);
           // Report the next outage even if it has the same text.
           this.#last.delete(event.type);
         } else if (this.#connected.delete(id)) {
-          return `Warning: ${me} cannot reach member ${id}: ${reason}`;
+          return `Warning: ${me} cannot reach member ${id}`;
         }
         return undefined;
       }
@@ -200,10 +207,8 @@ export class Reporter {
         this.#last.delete("snapshotProblem");
         return `${me} has ${event.kind} a snapshot at entry ${event.index}`;
       case "snapshotProblem":
-        // Deduplicate by type, because the reason may name a new file each
-        // time.
-        if (this.#last.has(event.type)) return undefined;
-        return `Warning: ${me} has no new snapshot: ${event.reason}`;
+        // The reason may name a file.
+        return `Warning: ${me} has no new snapshot: ${event.code}`;
       case "snapshotProgress": {
         const { bytes, kind, id, total } = event;
         const transfer = { kind, id, bytes, total, at: performance.now() };
@@ -212,26 +217,15 @@ export class Reporter {
         return undefined;
       }
       case "stopped":
-        return `Warning: ${me} stopped: ${event.reason.message}`;
+        return phrase`Warning: ${me} stopped: ${formatStop(event.reason)}`;
       default:
         return undefined;
     }
   }
 }
 
-/** In problems with these codes, a slash belongs to a key, a name or a URL. */
-const HAS_NO_PATHS =
-  /^(call|handler|invalid|large|link|migration|release|state|store|task|timer|undeclared)[A-Z]\w*: /;
-
-/**
- * Strips directories from the paths in a message, because read access must not
- * reveal where the server stores its data.
- */
-function withoutFolders(message: string): string {
-  if (HAS_NO_PATHS.test(message)) return message;
-  // In a suggested command, a slash belongs to a name or an address.
-  return message.replace(
-    /(`balsa [^`]*`)|(?<![^\s"'])[^\s"']*\/(?=[^\s"'/])/g,
-    "$1",
-  );
+/** Read access must not reveal where the server stores its data. */
+function formatPublicly(words: Words): string {
+  const texts = partsOf(words).map((part) => part.publicText ?? part.text);
+  return abbreviate(texts.join(""), MAX_TEXT_LENGTH);
 }

@@ -27,6 +27,7 @@ import { HttpError, requireQuorum } from "../http_error.ts";
 import { MAX_PART_BYTES, uploadSchema } from "../schemas.ts";
 import { Uploads } from "../backups/uploads.ts";
 import { isInstance } from "../../util/realm.ts";
+import { phraseOf } from "../../util/phrase.ts";
 
 /**
  * Rebuilt with full Zod, because the OpenAPI generator cannot read `zod/mini`.
@@ -236,7 +237,7 @@ function requireMoves(view: HostView): Moves {
 /** Rethrows an error of `Catalog.create` with its HTTP status. */
 function refuseCreation(error: unknown): never {
   if (isInstance(error, RangeError) || isInstance(error, TypeError)) {
-    throw new HttpError(400, "badRequest", error.message);
+    throw new HttpError(400, "badRequest", phraseOf(error));
   }
   throw error;
 }

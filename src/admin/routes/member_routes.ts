@@ -31,13 +31,22 @@ import { describeMember, type Operations } from "../cluster/operations.ts";
 import type { Purges } from "../cluster/purges.ts";
 import type { AdminSettings } from "../options.ts";
 import type { BodyReader } from "../../http/body_reader.ts";
-import { accessOf, isHealthy } from "../../host/access.ts";
+import {
+  accessOf,
+  explainWithFields,
+  isHealthy,
+  type WordedExplanation,
+} from "../../host/access.ts";
 import { isJoining } from "../../host/health/status.ts";
-import { describeFailure, HttpError, requireQuorum } from "../http_error.ts";
+import {
+  describeFailure,
+  HttpError,
+  listParts,
+  requireQuorum,
+} from "../http_error.ts";
 import {
   changedSchema,
   changeSchema,
-  type ExplanationBody,
   explanationSchema,
   leaderSchema,
   membersSchema,
@@ -48,7 +57,8 @@ import {
   statusSchema,
 } from "../schemas.ts";
 import { nameGroup, NUMBER } from "../../util/group_selector.ts";
-import { formatCommand } from "../../util/quote_words.ts";
+import { phrase, type Words } from "../../util/phrase.ts";
+import { suggest } from "../../util/suggestions.ts";
 
 /** Maximum number of groups that an explanation names. */
 const MAX_EXPLAINED = 10;
@@ -134,9 +144,10 @@ function addStatusRoutes(app: OpenAPIHono, parts: Parts): void {
     responses: returns(explanationSchema),
   }, async (c) => {
     const group = resolveGroup(c, view);
-    const { reasons, serving } = explain(view, group);
-    reasons.push(...await explainSurvey(parts, group));
-    return c.json({ serving, reasons }, 200);
+    const { reasons: own, serving } = explain(view, group);
+    const all = [...own, ...await explainSurvey(parts, group)];
+    const reasons = all.map(String);
+    return c.json({ serving, reasons, ...listParts(all) }, 200);
   });
   app.openapi(
     {
@@ -300,8 +311,8 @@ function checkReady(
   group: number,
   needsAll: boolean,
 ): void {
-  const refuse = (code: string, why: string) =>
-    new HttpError(503, code, `Cannot serve: ${why}`);
+  const refuse = (code: string, why: Words) =>
+    new HttpError(503, code, phrase`Cannot serve: ${why}`);
   if (view.host.status().draining || view.find(group)?.status().draining) {
     throw refuse("stopping", "the member is stopping");
   }
@@ -329,7 +340,7 @@ function checkReady(
   if (problem !== null) {
     throw refuse(
       "notReady",
-      `${problem}; run \`balsa explain\` on this member for details`,
+      phrase`${problem}; run ${suggest("explain")} on this member for details`,
     );
   }
   if (!isHealthy(member)) {
@@ -360,7 +371,7 @@ function checkReady(
   }
 }
 
-function explain(view: HostView, group: number): ExplanationBody {
+function explain(view: HostView, group: number): WordedExplanation {
   const member = view.find(group);
   if (member === undefined) {
     const absence = view.absence(group);
@@ -371,15 +382,16 @@ function explain(view: HostView, group: number): ExplanationBody {
       reasons: [absence.message, ...causes.map(formatProblem)],
     };
   }
-  const { reasons: own, serving } = member.explain();
+  const { reasons: own, serving } = explainWithFields(member);
   const problems = group === view.first ? view.describeProblems() : [];
-  const reasons = [...new Set([...own, ...problems])];
+  const unique = new Map([...own, ...problems].map((one) => [`${one}`, one]));
+  const reasons = [...unique.values()];
   const others = (serving && group === view.first ? view.unready() : [])
     .filter((other) => other.group !== group).map(({ selector }) => selector);
   if (others.length > 0) {
-    const command = formatCommand("explain", [], { group: others[0] });
+    const command = suggest("explain", [], { group: others[0] });
     reasons.push(
-      `this member is not ready in other groups (${
+      phrase`this member is not ready in other groups (${
         others.slice(0, MAX_EXPLAINED).join(", ")
       }): ${command} says why`,
     );
@@ -394,13 +406,13 @@ function explain(view: HostView, group: number): ExplanationBody {
 async function explainSurvey(
   { survey, view }: Parts,
   asked: number,
-): Promise<string[]> {
+): Promise<Words[]> {
   const first = view.find();
   // A partitioned host must report that at once, instead of waiting for its
   // peers.
   if (view.list().length === 1 || first?.status().leader === null) return [];
   const here = ` on member ${first?.id}`;
-  const lines = (await survey.list())
+  const lines: Words[] = (await survey.list())
     .filter(({ group }) => asked === view.first || group === asked)
     .flatMap(({ group, problems, selector }) => {
       // For the first group, `explain` has already listed everything except the
@@ -416,10 +428,14 @@ async function explainSurvey(
   if (lines.length === 0) return [];
   const { length } = lines.splice(MAX_EXPLAINED);
   if (length > 0) {
-    lines.push(`\`balsa groups\` lists ${length} more groups with problems`);
+    lines.push(
+      phrase`${suggest("groups")} lists ${length} more groups with problems`,
+    );
   }
   return [
     ...lines,
-    "for the cause of another member's problem, run `balsa explain --endpoint=URL` on that member",
+    phrase`for the cause of another member's problem, run ${
+      suggest("explain", [], { endpoint: "URL" })
+    } on that member`,
   ];
 }

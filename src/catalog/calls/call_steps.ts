@@ -46,6 +46,7 @@ import {
 import type { LocalGroups } from "../reconcile/local_groups.ts";
 import { pollDelayMs } from "../reconcile/pacing.ts";
 import type { CatalogChangeOptions } from "../types.ts";
+import { phrase, type Words } from "../../util/phrase.ts";
 import { ChangeQueue, type QueuedCall } from "./change_queue.ts";
 
 /** Asks a host for the latest list revision that it has reconciled for a name. */
@@ -155,7 +156,7 @@ export class CallSteps {
    */
   until(
     wait: CatalogWait,
-    findObstacle: (state: CallState) => string | null,
+    findObstacle: (state: CallState) => Words | null,
   ): Promise<null> {
     return this.run(wait, (state) => waitWhile(findObstacle(state)));
   }
@@ -280,11 +281,12 @@ function stopped({ action, outcome }: CatalogWait): RaftError {
   return actionError("stopped", action, "the catalog has stopped", { outcome });
 }
 
-function timedOut({ action, outcome }: CatalogWait, reason: string): RaftError {
+function timedOut({ action, outcome }: CatalogWait, reason: Words): RaftError {
   const sequel = outcome === "notAppended"
     ? ""
     : ". The hosts continue in the background";
-  return actionError("timeout", action + IN_TIME, reason + sequel, { outcome });
+  const why = phrase`${reason}${sequel}`;
+  return actionError("timeout", action + IN_TIME, why, { outcome });
 }
 
 export function toError(

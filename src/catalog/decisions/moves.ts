@@ -16,6 +16,7 @@ import {
 } from "../list/entries.ts";
 import { describePending, describeUnclaimed } from "../list/pending.ts";
 import type { Entries } from "../list/view.ts";
+import { phrase } from "../../util/phrase.ts";
 import {
   type CallState,
   type CallStep,
@@ -70,7 +71,7 @@ export function decideAdmission(
     : describePending(list.all.get(draftOf(name)) ?? entry);
   const advice = hint ??
     "If a recovery of the source has revived a group that had moved, delete the source's copy. If the destination's group is obsolete, delete that one and try again. Otherwise, choose another destination";
-  return refuseExisting(` in the destination. ${advice}`);
+  return refuseExisting(phrase` in the destination. ${advice}`);
 }
 
 /** Returns the facts from which a mover concludes where the group has to serve. */

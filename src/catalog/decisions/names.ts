@@ -4,6 +4,7 @@
  * @module
  */
 import { NUMBER_PREFIX } from "../../util/group_selector.ts";
+import { nameOption, phrase } from "../../util/phrase.ts";
 import { abandonment, cancellation, removal } from "../list/changes.ts";
 import {
   type CatalogEntry,
@@ -117,7 +118,7 @@ export function decideCancellation(
     return commit(cancellation(draft, "canceled"));
   }
   const reason = "it is too late to cancel this restore";
-  return refuse("conflict", `${reason}. ${describePending(draft)}`);
+  return refuse("conflict", phrase`${reason}. ${describePending(draft) ?? ""}`);
 }
 
 /**
@@ -156,6 +157,8 @@ function waitForDeletion({ stage }: CatalogEntry): CallStep<never> {
   return waitFor(
     stage === "abandoned"
       ? "a forced deletion has not finished, and has to be repeated"
-      : "the deletion waits for a quorum of the group. If the quorum is permanently lost, delete the group with the option `force`",
+      : phrase`the deletion waits for a quorum of the group. If the quorum is permanently lost, delete the group with ${
+        nameOption("force")
+      }`,
   );
 }

@@ -14,6 +14,7 @@ import {
   type MovePlan,
 } from "../list/entries.ts";
 import type { Entries } from "../list/view.ts";
+import { nameOption, phrase } from "../../util/phrase.ts";
 import {
   type CallRefusal,
   type CallState,
@@ -82,13 +83,17 @@ function checkOld(restore: Restore, old?: GroupId): CallRefusal | undefined {
     if (!isReplacing(restore)) return;
     return refuse(
       "unknownGroup",
-      "this cluster has no group with this name, so there is nothing to replace. To create it, leave out the option `replace`",
+      phrase`this cluster has no group with this name, so there is nothing to replace. To create it, leave out ${
+        nameOption("replace")
+      }`,
     );
   }
   switch (restore.kind) {
     case "new":
       return refuseExisting(
-        ". To replace it, and lose all writes that are not in the backup, use the option `replace`",
+        phrase`. To replace it, and lose all writes that are not in the backup, use ${
+          nameOption("replace")
+        }`,
       );
     case "replace":
       return undefined;

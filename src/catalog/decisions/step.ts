@@ -13,6 +13,7 @@ import type { KvCommand, KvTxnResult } from "../../machines/kv/types.ts";
 import type { CatalogEntry } from "../list/entries.ts";
 import { describeMove } from "../list/pending.ts";
 import type { Entries } from "../list/view.ts";
+import { nameOption, phrase, type Words } from "../../util/phrase.ts";
 
 /** The result of a change to the list. */
 export type Commit = Pick<KvTxnResult, "revision" | "succeeded">;
@@ -34,7 +35,7 @@ export type CallStep<T> =
   /** Wait until every host has acted on an entry. */
   | { readonly type: "confirm"; readonly entry: CatalogEntry }
   /** Pause. If the call times out, its error gives this reason. */
-  | { readonly type: "wait"; readonly reason: string }
+  | { readonly type: "wait"; readonly reason: Words }
   | { readonly type: "done"; readonly result: T }
   | CallRefusal;
 
@@ -42,7 +43,7 @@ export type CallStep<T> =
 export interface CallRefusal {
   readonly type: "refuse";
   readonly code: RaftError["code"];
-  readonly reason: string;
+  readonly reason: Words;
   readonly movedTo?: string;
 }
 
@@ -50,12 +51,12 @@ export function commit(change: KvCommand): CallStep<never> {
   return { type: "commit", change };
 }
 
-export function waitFor(reason: string): CallStep<never> {
+export function waitFor(reason: Words): CallStep<never> {
   return { type: "wait", reason };
 }
 
 /** Waits, unless `obstacle` is `null`. */
-export function waitWhile(obstacle: string | null): CallStep<null> {
+export function waitWhile(obstacle: Words | null): CallStep<null> {
   return obstacle === null ? done(null) : waitFor(obstacle);
 }
 
@@ -63,12 +64,12 @@ export function done<T>(result: T): CallStep<T> {
   return { type: "done", result };
 }
 
-export function refuse(code: CallRefusal["code"], reason: string): CallRefusal {
+export function refuse(code: CallRefusal["code"], reason: Words): CallRefusal {
   return { type: "refuse", code, reason };
 }
 
-export function refuseExisting(hint = ""): CallRefusal {
-  return refuse("groupExists", `it already exists${hint}`);
+export function refuseExisting(hint: Words = ""): CallRefusal {
+  return refuse("groupExists", phrase`it already exists${hint}`);
 }
 
 /** Returns a refusal if the group is moving. */
@@ -80,10 +81,11 @@ export function refuseIfMoving(entry?: CatalogEntry): CallRefusal | undefined {
 /** Returns a refusal if the name has moved to another cluster. */
 export function refuseIfMoved(
   movedTo: string | undefined,
-  hint =
-    ". With the option `force`, both clusters would serve a group with this name",
+  hint: Words = phrase`. With ${
+    nameOption("force")
+  }, both clusters would serve a group with this name`,
 ): CallRefusal | undefined {
   if (movedTo === undefined) return;
-  const reason = `it has moved to ${JSON.stringify(movedTo)}${hint}`;
+  const reason = phrase`it has moved to ${JSON.stringify(movedTo)}${hint}`;
   return { ...refuse("groupMoved", reason), movedTo };
 }

@@ -4,16 +4,18 @@
  * @module
  */
 import { NUMBER_PREFIX } from "../../util/group_selector.ts";
-import { type Flags, formatCommand } from "../../util/quote_words.ts";
+import { phrase, type Words } from "../../util/phrase.ts";
+import type { Flags } from "../../util/quote_words.ts";
+import { suggest } from "../../util/suggestions.ts";
 import { type CatalogEntry, type MovePlan, ownerOf } from "./entries.ts";
 
 /** Returns `undefined` unless the entry stands for a change that is under way. */
-export function describePending(entry: CatalogEntry): string | undefined {
+export function describePending(entry: CatalogEntry): Words | undefined {
   const name = ownerOf(entry);
   const group = `Group ${JSON.stringify(name)}`;
   // Without --yes, the command first shows which cluster it has reached.
   const remove = (selector: string, flags?: Flags) =>
-    formatCommand("groups delete", [selector], flags);
+    suggest("groups delete", [selector], flags);
   switch (entry.stage) {
     case "active":
       if (entry.move === undefined) return;
@@ -22,7 +24,7 @@ export function describePending(entry: CatalogEntry): string | undefined {
         : describeMove(name, entry.move);
     case "requested":
     case "bootstrapping":
-      return `${group} is being created, which needs a majority of the hosts. To cancel, run ${
+      return phrase`${group} is being created, which needs a majority of the hosts. To cancel, run ${
         remove(name)
       }`;
     case "restoring":
@@ -30,29 +32,29 @@ export function describePending(entry: CatalogEntry): string | undefined {
       if (entry.isArriving) {
         return `${group} is arriving from another cluster. If its move was interrupted, finish or cancel it in that source cluster, which lists the command`;
       }
-      return `${group} is being restored by member ${entry.builder}. To cancel, run ${
+      return phrase`${group} is being restored by member ${entry.builder}. To cancel, run ${
         remove(NUMBER_PREFIX + entry.group)
       }`;
     case "accepted":
-      return `${group} is switching to restored data, which finishes as soon as the old and the new group have a quorum. To delete both, run ${
+      return phrase`${group} is switching to restored data, which finishes as soon as the old and the new group have a quorum. To delete both, run ${
         remove(name, { force: true })
       }`;
     case "deleting":
-      return `${group} is being deleted, which needs its quorum. To finish without it, run ${
+      return phrase`${group} is being deleted, which needs its quorum. To finish without it, run ${
         remove(name, { force: true })
       }`;
     case "abandoned":
-      return `${group} is being deleted by force, which needs every host. To finish, start or remove the missing hosts, and run ${
+      return phrase`${group} is being deleted by force, which needs every host. To finish, start or remove the missing hosts, and run ${
         remove(name, { force: true })
       }`;
   }
 }
 
-export function describeMove(name: string, { to }: MovePlan): string {
-  return `Group ${JSON.stringify(name)} is moving to ${
+export function describeMove(name: string, { to }: MovePlan): Words {
+  return phrase`Group ${JSON.stringify(name)} is moving to ${
     JSON.stringify(to)
   }, and refuses all calls. Unless the move is still running, finish it with ${
-    formatCommand("groups move", [name], { to: "URL" })
+    suggest("groups move", [name], { to: "URL" })
   }, where URL is the destination's admin app. Until the destination serves it, --cancel undoes the move`;
 }
 

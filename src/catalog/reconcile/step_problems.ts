@@ -11,6 +11,7 @@ import type { LocalHost } from "../../host/local_host.ts";
 import { type CatalogEntry, ownerOf } from "../list/entries.ts";
 import { describePending, describeUnclaimed } from "../list/pending.ts";
 import type { CatalogProblem } from "../types.ts";
+import { phraseOf, privately, worded } from "../../util/phrase.ts";
 import type { GroupStep } from "./group_steps.ts";
 
 /** A change that stays at one stage for longer is listed as a problem. */
@@ -35,10 +36,11 @@ export class StepProblems {
   /** @param only Leaves out the problems of other names. */
   list(only?: string): Problem[] {
     const problems: Problem[] = [];
-    for (const [subject, [{ message, name }, isOngoing]] of this.#latest) {
+    for (const [subject, [problem, isOngoing]] of this.#latest) {
       if (!isOngoing()) this.#latest.delete(subject);
-      else if (only === undefined || only === name) {
-        problems.push({ code: "catalogBlocked", subject, message });
+      else if (only === undefined || only === problem.name) {
+        const words = phraseOf(problem);
+        problems.push({ code: "catalogBlocked", subject, ...worded`${words}` });
       }
     }
     return problems;
@@ -53,8 +55,8 @@ export class StepProblems {
     if (isRaftError(cause, "stopped")) return;
     const step = `${action} group ${JSON.stringify(group)}`;
     const name = typeof group === "string" ? group : null;
-    const message = `Cannot ${step}: ${messageOf(cause)}`;
-    this.#report(`failure to ${step}`, { name, message, cause }, isOngoing);
+    const text = worded`Cannot ${step}: ${privately(messageOf(cause))}`;
+    this.#report(`failure to ${step}`, { name, ...text, cause }, isOngoing);
   }
 
   reportOverdue(step: GroupStep): void {
@@ -91,7 +93,11 @@ export class StepProblems {
       : isStuck && describePending(entry);
     if (!message) return;
     const step = `unfinished change of ${JSON.stringify(entry.name)}`;
-    const problem = { name: ownerOf(entry), message, cause: undefined };
+    const problem = {
+      name: ownerOf(entry),
+      ...worded`${message}`,
+      cause: undefined,
+    };
     this.#report(step, problem, isOngoing);
   }
 

@@ -22,6 +22,7 @@ import {
 import { liftFence, restoreGroup } from "../../rsm/restore_group.ts";
 import type { SessionSection } from "../../rsm/session_snapshot.ts";
 import { formatBytes } from "../../util/format_bytes.ts";
+import { nameOption, phrase, phraseError } from "../../util/phrase.ts";
 import { noop } from "../../util/tasks.ts";
 import { SILENT_MS } from "../reconcile/bootstrap.ts";
 import { isReplacing, type Restore } from "../decisions/restores.ts";
@@ -296,13 +297,19 @@ export class DraftBuilder {
   #checkTimers({ hasEffects }: SessionSection): void {
     const { action, timers } = this.#request;
     if (hasEffects && timers === undefined) {
-      throw new TypeError(
-        `${action}: the backup may contain timers and tasks that the original group runs too. Set the option \`timers\` to "keep" or "drop"`,
+      throw phraseError(
+        TypeError,
+        phrase`${action}: the backup may contain timers and tasks that the original group runs too. Set ${
+          nameOption("timers")
+        } to "keep" or "drop"`,
       );
     }
     if (!hasEffects && timers === "drop") {
-      throw new RangeError(
-        `${action}: the option \`timers\` can be "drop" only for a machine from defineMachine()`,
+      throw phraseError(
+        RangeError,
+        phrase`${action}: ${
+          nameOption("timers")
+        } can be "drop" only for a machine from defineMachine()`,
       );
     }
   }

@@ -13,11 +13,14 @@ import { KvMachine } from "../../machines/kv/machine.ts";
 import { readSessions } from "../../rsm/session_snapshot.ts";
 import type { Clock } from "../../util/clock.ts";
 import { isObject } from "../../util/is_object.ts";
+import { nameOption, phrase, phraseError } from "../../util/phrase.ts";
 import { noop } from "../../util/tasks.ts";
 import { checkNewName } from "../calls/creation.ts";
 import { CATALOG_GROUP, isPermanent } from "../list/entries.ts";
 import { Entries } from "../list/view.ts";
 import type { CreateGroupOptions } from "../types.ts";
+
+const FROM = nameOption("from");
 
 type Backup = GroupBackup | AsyncIterable<Uint8Array>;
 
@@ -128,10 +131,11 @@ export async function readNamedGroup(
     } else for await (const _ of reader.chunks());
   });
   if (isFound) return;
-  throw new RangeError(
-    `${action}: the backup has no group ${
+  throw phraseError(
+    RangeError,
+    phrase`${action}: the backup has no group ${
       JSON.stringify(from ?? name)
-    }. Pass the name that the group has in the backup with the option \`from\``,
+    }. Pass the name that the group has in the backup with ${FROM}`,
   );
 }
 
@@ -140,15 +144,18 @@ function requireName(
   { found, wanted }: { found: string | undefined; wanted: string },
 ): void {
   if (found === wanted) return;
-  throw new RangeError(
+  throw phraseError(
+    RangeError,
     found === undefined
-      ? `${action}: the backup has no group ${
+      ? phrase`${action}: the backup has no group ${
         JSON.stringify(wanted)
-      }, because it is not from a named group. If it holds the right data, restore it under a free name, without the option \`from\` or the option \`replace\``
-      : `${action}: the backup belongs to the group ${
+      }, because it is not from a named group. If it holds the right data, restore it under a free name, without ${FROM} or ${
+        nameOption("replace")
+      }`
+      : phrase`${action}: the backup belongs to the group ${
         JSON.stringify(found)
       }, not ${
         JSON.stringify(wanted)
-      }. To restore that group's data, name it with the option \`from\``,
+      }. To restore that group's data, name it with ${FROM}`,
   );
 }

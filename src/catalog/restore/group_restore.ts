@@ -39,7 +39,8 @@ import {
   type KeyedCall,
   moveOf,
 } from "../list/entries.ts";
-import { formatCommand } from "../../util/quote_words.ts";
+import { nameOption, phrase, type Words } from "../../util/phrase.ts";
+import { suggest } from "../../util/suggestions.ts";
 import { DraftBuilder } from "./draft_builder.ts";
 import { BackupStream, type GroupRestoreOptions } from "./group_backup.ts";
 
@@ -135,7 +136,7 @@ async function tryDraft(
     accepted,
     ({ list: { all } }) =>
       groupOf(all.get(draftOf(name))) === group && !isEnding(all.get(name))
-        ? `the switch needs a quorum of the catalog and of the old and the new group. ${
+        ? phrase`the switch needs a quorum of the catalog and of the old and the new group. ${
           adviseDeletion(name)
         }`
         : null,
@@ -143,9 +144,9 @@ async function tryDraft(
   return revision;
 }
 
-function adviseDeletion(name: string): string {
-  const command = formatCommand("groups delete", [name], { force: true });
-  return `If the old group has failed permanently, force its deletion (${command}), and restore again`;
+function adviseDeletion(name: string): Words {
+  const command = suggest("groups delete", [name], { force: true });
+  return phrase`If the old group has failed permanently, force its deletion (${command}), and restore again`;
 }
 
 /** Fills the draft, and replicates it. Returns its first term. */
@@ -204,7 +205,7 @@ async function confirmOld(
     () =>
       find() || findOld() !== old
         ? null
-        : `the old group does not run on this host. ${
+        : phrase`the old group does not run on this host. ${
           adviseDeletion(old.name)
         }`,
   );
@@ -215,11 +216,13 @@ async function confirmOld(
     if (cause.code === "groupMoving") {
       if (moveOf(old) || restore.kind === "replace" && restore.isForced) return;
       const reason =
-        "the old group is fenced because it may have moved to another cluster, but the catalog has no record of that move. If no other cluster serves the group, use the option `force`";
+        phrase`the old group is fenced because it may have moved to another cluster, but the catalog has no record of that move. If no other cluster serves the group, use ${
+          nameOption("force")
+        }`;
       throw toError(wait, refuse(cause.code, reason));
     }
     const reason =
-      `the old group is unavailable, so it cannot be replaced (${cause.message}). ${
+      phrase`the old group is unavailable, so it cannot be replaced (${cause.message}). ${
         adviseDeletion(old.name)
       }`;
     throw withAction(cause, wait.action, { outcome: "notAppended", reason });

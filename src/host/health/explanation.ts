@@ -3,9 +3,8 @@
  *
  * @module
  */
-import { formatProblem } from "../../contracts/problem_list.ts";
+import { formatProblem, formatStop } from "../../contracts/problem_list.ts";
 import type {
-  Explanation,
   GroupStatus,
   MemberStatus,
   StopReason,
@@ -13,6 +12,7 @@ import type {
 import { jointVote } from "../../core/tracker.ts";
 import type { MemberId } from "../../core/types.ts";
 import { nameGroup } from "../../util/group_selector.ts";
+import { phrase, privately, type Words } from "../../util/phrase.ts";
 import type { Snapshots } from "../snapshots/snapshots.ts";
 import type { MemberContext } from "../context/context.ts";
 import { describeConflict } from "../peers/conflicts.ts";
@@ -38,6 +38,12 @@ const ROOT_CAUSES = [
   "releaseOutdated",
 ];
 
+/** An `Explanation` whose reasons still have their fields. */
+export interface WordedExplanation {
+  readonly serving: boolean;
+  readonly reasons: readonly Words[];
+}
+
 /** What a member knows in addition to its status. */
 interface Observations {
   readonly context: MemberContext;
@@ -49,7 +55,7 @@ export function explain(
   status: GroupStatus,
   { context, snapshots }: Omit<Observations, "problems">,
   problems: readonly Problem[],
-): Explanation {
+): WordedExplanation {
   const observations = { context, snapshots, problems };
   const { reasons, serving } = explainProgress(status, observations);
   const all = [...reasons];
@@ -63,7 +69,7 @@ export function explain(
 function explainProgress(
   status: GroupStatus,
   observations: Observations,
-): Explanation {
+): WordedExplanation {
   const { conf, leader, members, id: self, ready, stopped } = status;
   const { context, problems } = observations;
   if (stopped !== null) return explainStop(self, stopped);
@@ -81,7 +87,7 @@ function explainProgress(
   const silent = members.filter(({ id }) =>
     id !== self && !context.isAlive(id)
   );
-  const reasons: string[] = [];
+  const reasons: Words[] = [];
   // A follower hears only from the leader, so it cannot assess the others.
   const knowsOthers = leads || leader === null;
   const hasQuorum = !knowsOthers || hasQuorumWithout(conf, silent);
@@ -288,23 +294,23 @@ function describeOwnWork(
 
 export function explainStop(
   self: MemberId,
-  { message }: StopReason,
-): Explanation {
-  return failing(`member ${self} has stopped: ${message}`);
+  reason: StopReason,
+): WordedExplanation {
+  return failing(phrase`member ${self} has stopped: ${formatStop(reason)}`);
 }
 
 /** Adds the reason why a draining member is not ready. */
 export function explainDraining(
   { id, stopped }: GroupStatus,
-  explanation: Explanation,
-): Explanation {
+  explanation: WordedExplanation,
+): WordedExplanation {
   if (stopped !== null) return explanation;
   const reason =
     `member ${id} is shutting down: it still serves calls, but clients should use another member`;
   return { ...explanation, reasons: [reason, ...explanation.reasons] };
 }
 
-function failing(reason: string): Explanation {
+function failing(reason: Words): WordedExplanation {
   return { serving: false, reasons: [reason] };
 }
 
@@ -312,15 +318,17 @@ function failing(reason: string): Explanation {
 function explainWaiting(
   self: MemberId,
   { clock, engine }: MemberContext,
-): Explanation {
+): WordedExplanation {
   const refusal = engine.events.refusals.latest(clock.now());
-  const reasons = [
+  const reasons: Words[] = [
     `member ${self} is waiting for the leader of its group to contact it`,
   ];
   // The refused host may be the leader's.
   if (refusal !== null) {
     reasons.push(
-      `its host has refused a connection from ${refusal.remote}: ${refusal.reason}`,
+      phrase`its host has refused a connection from ${refusal.remote}: ${
+        privately(refusal.reason, refusal.code)
+      }`,
     );
   }
   return { serving: false, reasons };
@@ -330,7 +338,7 @@ function explainWaiting(
 function explainBootstrap(
   status: GroupStatus,
   context: MemberContext,
-): Explanation {
+): WordedExplanation {
   const conflicts = context.peers.conflicts.current(context.clock.now());
   const disagrees = ({ address }: MemberStatus) =>
     conflicts.some((conflict) => conflict.address === address);
@@ -370,43 +378,49 @@ function describeConnections(
   { conf, leader, members, id: self }: GroupStatus,
   context: MemberContext,
   problems: readonly Problem[] = [],
-): string[] {
+): Words[] {
   const { engine: { connections }, machineWatch, peers } = context;
   const follows = leader !== null && leader !== self;
-  return members.flatMap(({ id, address: configured, lastContactMs }) => {
-    if (id === self || follows && id !== leader) return [];
-    const address = peers.addressOf(id) ?? configured;
-    const state = connections.states.get(address);
-    if (state?.type === "handshakeRefused") {
+  return members.flatMap(
+    ({ id, address: configured, lastContactMs }): Words[] => {
+      if (id === self || follows && id !== leader) return [];
+      const address = peers.addressOf(id) ?? configured;
+      const state = connections.states.get(address);
+      if (state?.type === "handshakeRefused") {
+        return [
+          phrase`the connection to member ${id} at "${address}" is refused (${
+            privately(state.reason)
+          }): both hosts need the same deployment and secret, valid certificates and compatible versions`,
+        ];
+      }
+      if (state?.type === "unreachable") {
+        const name = follows ? `the leader, member ${id}` : `member ${id}`;
+        return [
+          phrase`member ${self} cannot connect to ${name} at "${address}": ${
+            privately(state.reason)
+          }`,
+        ];
+      }
+      // A stalled link already explains the silence.
+      const isStalled = problems.some(({ subject }) =>
+        subject === `from ${address}`
+      );
+      if (follows || isStalled) return [];
+      // Without a leader, only voters are contacted, so learners may be silent.
+      const mustRespond = leader === self ||
+        conf.voters.includes(id) && !machineWatch.isStalled;
+      const isSilent = !context.isAlive(id) &&
+        (lastContactMs ?? Infinity) >= SILENT_MS;
+      if (!mustRespond || !isSilent || !connections.isConnected(address)) {
+        return [];
+      }
       return [
-        `the connection to member ${id} at "${address}" is refused (${state.reason}): both hosts need the same deployment and secret, valid certificates and compatible versions`,
+        `member ${id} does not respond, although its host at "${address}" is connected: check that ${
+          nameGroup(context.name)
+        } runs there, that the configuration of member ${id} contains member ${self}, that member ${id} can connect to member ${self}, and that no other process runs as member ${self}`,
       ];
-    }
-    if (state?.type === "unreachable") {
-      const name = follows ? `the leader, member ${id}` : `member ${id}`;
-      return [
-        `member ${self} cannot connect to ${name} at "${address}": ${state.reason}`,
-      ];
-    }
-    // A stalled link already explains the silence.
-    const isStalled = problems.some(({ subject }) =>
-      subject === `from ${address}`
-    );
-    if (follows || isStalled) return [];
-    // Without a leader, only voters are contacted, so learners may be silent.
-    const mustRespond = leader === self ||
-      conf.voters.includes(id) && !machineWatch.isStalled;
-    const isSilent = !context.isAlive(id) &&
-      (lastContactMs ?? Infinity) >= SILENT_MS;
-    if (!mustRespond || !isSilent || !connections.isConnected(address)) {
-      return [];
-    }
-    return [
-      `member ${id} does not respond, although its host at "${address}" is connected: check that ${
-        nameGroup(context.name)
-      } runs there, that the configuration of member ${id} contains member ${self}, that member ${id} can connect to member ${self}, and that no other process runs as member ${self}`,
-    ];
-  });
+    },
+  );
 }
 
 /** Describes each member that is receiving a snapshot. */

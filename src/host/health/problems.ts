@@ -6,6 +6,13 @@
 import type { Problem } from "../../contracts/problems.ts";
 import { isWitness } from "../../core/tracker.ts";
 import type { MemberContext } from "../context/context.ts";
+import {
+  phrase,
+  phraseRefusal,
+  privately,
+  worded,
+  type Words,
+} from "../../util/phrase.ts";
 import type { StatusSources } from "./status.ts";
 
 export const LOST_PLAN =
@@ -21,8 +28,8 @@ export function findProblems(
   hasCaughtUp: boolean,
 ): Problem[] {
   const problems: Problem[] = [];
-  const add = (code: Problem["code"], message: string | null) => {
-    if (message !== null) problems.push({ code, message });
+  const add = (code: Problem["code"], words: Words | null) => {
+    if (words !== null) problems.push({ code, ...worded`${words}` });
   };
   if (machineWatch.isStalled) add("machineStalled", machineWatch.describe());
   add("stateUnconfirmed", checks.problem);
@@ -34,7 +41,9 @@ export function findProblems(
   if (problem !== undefined) {
     add(
       "releaseRefused",
-      `the release of member ${id} cannot use the state: roll it back or correct it (${problem})`,
+      phrase`the release of member ${id} cannot use the state: roll it back or correct it (${
+        phraseRefusal(runner.versions)
+      })`,
     );
   }
   if (core.status().stalled) {
@@ -46,7 +55,9 @@ export function findProblems(
   if (announcer.snapshotProblem !== null) {
     add(
       "snapshotFailed",
-      `cannot take a snapshot, so the log grows until you fix the cause: ${announcer.snapshotProblem}`,
+      phrase`cannot take a snapshot, so the log grows until you fix the cause: ${
+        privately(announcer.snapshotProblem)
+      }`,
     );
   }
   problems.push(...quota?.problems() ?? [], ...snapshots.problems());

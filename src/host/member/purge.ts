@@ -3,12 +3,13 @@
  *
  * @module
  */
-import { RaftError } from "../../contracts/errors.ts";
+import { actionError } from "../../contracts/errors.ts";
 import { fenceError } from "../../rsm/control_entries.ts";
 import type { LogIndex } from "../../core/types.ts";
 import { sleep } from "../../util/timers.ts";
 import type { ForwardableWait, Wait } from "../calls/pending_call.ts";
-import { formatCommand } from "../../util/quote_words.ts";
+import { phrase, phraseOf, phraseRefusal } from "../../util/phrase.ts";
+import { suggest } from "../../util/suggestions.ts";
 import type { Member } from "./member.ts";
 
 type PurgeParts = Pick<Member, "context" | "feed" | "phase" | "runner">;
@@ -39,23 +40,22 @@ export async function untilMigrated<C, R, Q, A>(
   }
   if (await poll(member, wait, isDone)) return;
   const find = (code: string) =>
-    problems.review().find((problem) => problem.code === code)?.message;
+    problems.review().filter((one) => one.code === code).map(phraseOf)[0];
   const group = member.context.engine.directory.selectorOf(
     member.status().group,
   );
-  const why = runner.versions?.problem ?? find("migrationFailed") ?? (
+  const why = phraseRefusal(runner.versions) || find("migrationFailed") || (
     (runner.versions?.stored ?? 0) < version
       ? "the upgrade has not begun. Complete it or roll it back"
       : find("storeFull") !== undefined
       ? "the store is full, which pauses a migration that grows it"
-      : `the leader has rows left to rewrite. With its URL, ${
-        formatCommand("explain", [], { group, endpoint: "URL" })
+      : phrase`the leader has rows left to rewrite. With its URL, ${
+        suggest("explain", [], { group, endpoint: "URL" })
       } shows whether it is stuck`
   );
-  throw new RaftError(
-    "timeout",
-    `Cannot purge until the state is migrated to version ${version}: ${why}`,
-  );
+  const action =
+    `Cannot purge until the state is migrated to version ${version}`;
+  throw actionError("timeout", action, why);
 }
 
 /** Stops serving the events and changes before the `PurgeEntry` at `index`. */

@@ -7,6 +7,7 @@
 import { messageOf } from "../../contracts/errors.ts";
 import type { Problem } from "../../contracts/problems.ts";
 import type { OpenedStorage, Storage } from "../../contracts/storage.ts";
+import { privately, worded } from "../../util/phrase.ts";
 
 const MIN_FREE_SHARE = 0.1;
 /** Enough free space for any disk, even if it is less than a tenth. */
@@ -30,8 +31,8 @@ function attempt(
   try {
     return check();
   } catch (error) {
-    const message = `cannot ${action}: ${messageOf(error)}`;
-    return [{ code: "diskUnmonitored", message }];
+    const text = worded`cannot ${action}: ${privately(messageOf(error))}`;
+    return [{ code: "diskUnmonitored", ...text }];
   }
 }
 

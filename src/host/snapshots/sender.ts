@@ -18,6 +18,7 @@ import type { MemberContext } from "../context/context.ts";
 import { measured, paced } from "./chunk_streams.ts";
 import type { SnapshotTaker } from "./taker.ts";
 import type { Problem } from "../../contracts/problems.ts";
+import { privately, worded } from "../../util/phrase.ts";
 
 /**
  * The leader keeps the log after a sent snapshot until the receiver has caught
@@ -162,14 +163,15 @@ export class SnapshotSender {
   problems(): Problem[] {
     const { firstIndex, progress } = this.#context.core.status();
     return progress.flatMap(({ id, matchIndex }) => {
-      const { count = 0, reason } = this.#failures.get(id) ?? {};
+      const { count = 0, reason = "" } = this.#failures.get(id) ?? {};
       const isBlocked = count >= PERSISTENT_FAILURES &&
         matchIndex < firstIndex - 1 && this.#context.isAlive(id);
       return !isBlocked ? [] : {
         code: "snapshotBlocked",
         subject: `member ${id}`,
-        message:
-          `member ${id} cannot catch up, because ${count} snapshot transfers in a row have failed: check its disk, and any proxy or firewall in between (${reason})`,
+        ...worded`member ${id} cannot catch up, because ${count} snapshot transfers in a row have failed: check its disk, and any proxy or firewall in between (${
+          privately(reason)
+        })`,
       };
     });
   }

@@ -18,6 +18,7 @@ import type { Storage } from "../../contracts/storage.ts";
 import type { GroupId, LogIndex, MemberId, Term } from "../../core/types.ts";
 import { MAX_SKIP } from "../../codec/recovery_term.ts";
 import { describeGroups, type NamedGroup } from "../../util/describe_groups.ts";
+import { nameOption, phrase, phraseError } from "../../util/phrase.ts";
 import { type ProgressListener, usedMemberIds } from "../groups/copy_group.ts";
 import { readRecovery, readSuccessors } from "../groups/write_storage.ts";
 import { GroupNames } from "../groups/group_names.ts";
@@ -294,8 +295,11 @@ async function findOwnAddress(all: readonly SurvivingGroup[]): Promise<string> {
     const address = own && (await scanMembers(own)).address;
     if (address !== undefined) return address;
   }
-  throw new RangeError(
-    "Cannot force a new cluster: the data has no address for the survivor, so set the option `address`",
+  throw phraseError(
+    RangeError,
+    phrase`Cannot force a new cluster: the data has no address for the survivor, so set ${
+      nameOption("address")
+    }`,
   );
 }
 

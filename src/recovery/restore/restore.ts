@@ -63,6 +63,7 @@ import {
   type WriteGroups,
 } from "../groups/write_storage.ts";
 import { ToolError } from "../tool_error.ts";
+import { nameOption, phrase, phraseError } from "../../util/phrase.ts";
 
 /** Options of {@linkcode restore}. */
 export interface RestoreOptions {
@@ -381,8 +382,11 @@ export function requireLogOrEmpty(directory: string): void {
   const stats = fs.statSync(directory, { throwIfNoEntry: false });
   if (stats === undefined) return;
   if (!stats.isDirectory()) {
-    throw new ToolError(
-      `Cannot use "${directory}": it is a file. For a database, pass the option \`storage\``,
+    throw phraseError(
+      ToolError,
+      phrase`Cannot use "${directory}": it is a file. For a database, pass ${
+        nameOption("storage")
+      }`,
     );
   }
   // A process that is killed while it creates a log leaves locks and temporary
@@ -406,16 +410,22 @@ function confFor(
   const ids = [...new Set(members.map(({ id }) => id))].sort((a, b) => a - b);
   const isValid = ids.length === members.length && ids.includes(id);
   if (!isValid) {
-    throw new RangeError(
-      `Cannot restore "${options.file}": the option \`members\` has the ids [${
+    throw phraseError(
+      RangeError,
+      phrase`Cannot restore "${options.file}": ${
+        nameOption("members")
+      } has the ids [${
         members.map(({ id }) => id).join(", ")
       }], expected distinct positive ids that include this member's id ${id}`,
     );
   }
   const isSame = deployment === manifest.deployment;
   if (isSame && options.sameDeployment !== true) {
-    throw new ToolError(
-      `Cannot restore "${options.file}": the backup is from deployment "${deployment}", so the new deployment needs another name. If every old member is destroyed, you can keep the name with the option \`sameDeployment\``,
+    throw phraseError(
+      ToolError,
+      phrase`Cannot restore "${options.file}": the backup is from deployment "${deployment}", so the new deployment needs another name. If every old member is destroyed, you can keep the name with ${
+        nameOption("sameDeployment")
+      }`,
     );
   }
   const removed = isSame ? usedMemberIds(manifest.conf) : [];

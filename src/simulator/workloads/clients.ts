@@ -354,7 +354,8 @@ export class SimClients {
     if (
       reply.outcome !== "ok" && isRaftError(reply.error, "machineFailed") &&
       !handlers?.mayBeRefused &&
-      !(handlers?.hasExceededQuota && reply.error.message.includes("quota"))
+      // Unlike a bug, the refusal of a release has no cause.
+      !(handlers?.hasExceededQuota && reply.error.cause === undefined)
     ) {
       const action = `answer the query ${describeData(tracked.query)}`;
       time.fail(machineError(member.id, action, reply.error.cause));

@@ -3,7 +3,7 @@
 import { chmodSync } from "node:fs";
 import process from "node:process";
 import { describe, it } from "node:test";
-import { assertEquals, assertStringIncludes } from "@std/assert";
+import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import {
   defineMachine,
   type GroupOf,
@@ -42,11 +42,27 @@ import { withNow } from "../../support/machines/define/support.ts";
 import { freeAddress } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { trickyTexts } from "../../support/tricky_text.ts";
 import { until } from "../../support/waiting.ts";
 import { readDashboard, runCli } from "./operator_view.ts";
 
 type Code = Problem["code"];
 type Scenario = (code: Code) => Promise<void>;
+
+/** Problems that quote a path or a foreign error, and the dashboard's text. */
+const HAS_PATH: Partial<Record<Code, [RegExp, string]>> = {
+  directoryWritable: [/".*"/, "the data directory"],
+  snapshotBlocked: [/between \(.*/, "between ([see the log])"],
+  snapshotFailed: [/cause: .*/, "cause: [see the log]"],
+  certificateRefused: [/: .*/, ": [see the log]"],
+  custom: [/: .*/, ": [see the log]"],
+  backupOverdue: [/Oops.*/, "[see the log]"],
+  catalogBlocked: [/"shop": .*/, '"shop": [see the log]'],
+  diskUnmonitored: [/Oops.*/, "[see the log]"],
+  retentionFailed: [/Oops.*/, "[see the log]"],
+  secretUnreadable: [/Oops.*/, "[see the log]"],
+};
+const PATHS = await trickyTexts("/hidden", 8);
 
 function find(member: AnyGroup, code: Code): Problem | undefined {
   return member.problems().find((problem) => problem.code === code);
@@ -63,11 +79,12 @@ async function assertShown(code: Code, member: AnyGroup, log: RecordingLogger) {
     "",
   );
   assertStringIncludes(blur(explanation), `\n- ${text}`);
-  // The dashboard hides where the data is stored.
-  const shown = code === "directoryWritable"
-    ? text.replace(/\/.*\//, "")
-    : text;
-  assertStringIncludes(blur(await readDashboard(app)), shown);
+  // The dashboard omits what may say where the data is stored.
+  const dashboard = blur(await readDashboard(app));
+  const shown = HAS_PATH[code];
+  assertStringIncludes(dashboard, shown ? text.replace(...shown) : text);
+  const isHandler = /^(handler|migration|timer)/.test(code);
+  assert(isHandler || !dashboard.includes("hidden"), dashboard);
   const line = present(
     log.problems.find((line) => line.includes(` ${code}: `)),
   );
@@ -142,7 +159,7 @@ function tcp(options: TcpTransportOptions = {}) {
 }
 
 function fail(): never {
-  throw new Error("Oops");
+  throw new Error(`Oops ${PATHS.join(" ")}`.replace(/[\n\u2028]/g, " "));
 }
 
 function defineShop(

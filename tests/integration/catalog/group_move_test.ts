@@ -27,6 +27,7 @@ import { present } from "../../support/present.ts";
 import { readAll } from "../../support/rsm/support.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { sleep, until } from "../../support/waiting.ts";
+import { suggest } from "../../../src/util/suggestions.ts";
 
 const NAME = "acme";
 const TOTAL = 22;
@@ -785,7 +786,8 @@ describe("An unfinished move", () => {
 
   it("directs the destination's advice at the destination", () =>
     withClusters(async (east, west) => {
-      const error = { code: "groupExists", message: "Run `balsa groups`" };
+      const parts = [suggest("groups").parts];
+      const error = { code: "groupExists", message: "", parts };
       const response = Response.json({ error }, { status: 409 });
       intercept(west, /\/admit$/, () => Promise.resolve(response));
       const { err } = await moveByCli(east, west);

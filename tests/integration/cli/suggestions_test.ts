@@ -7,12 +7,14 @@ import type { CatalogEntry } from "../../../src/catalog/list/entries.ts";
 import { describePending } from "../../../src/catalog/list/pending.ts";
 import { BALSA } from "../../../src/cli/commands.ts";
 import { parseCommand } from "../../../src/cli/program.ts";
-import { repeatFlags } from "../../../src/cli/suggestions.ts";
-import { formatCommand } from "../../../src/util/quote_words.ts";
+import { describeFailure, HttpError } from "../../../src/admin/http_error.ts";
+import { nameOption, phrase, type Words } from "../../../src/util/phrase.ts";
+import { formatFor, suggest } from "../../../src/util/suggestions.ts";
 import { balsa, withServer } from "../../support/cli/run.ts";
 import { parseInShell } from "../../support/cli/shell.ts";
 import { scaled } from "../../support/effort.ts";
 import { present } from "../../support/present.ts";
+import { trickyTexts } from "../../support/tricky_text.ts";
 import { requires } from "../../support/requires.ts";
 
 const TEXT = fc.oneof(
@@ -36,9 +38,8 @@ function parse(message: string) {
   return { name, args, flags: Object.fromEntries(given) };
 }
 
-function repeat(flags: Record<string, string>, message: string): string {
-  const call = { flags: new Map(Object.entries(flags)), program: BALSA };
-  return repeatFlags(call, message);
+function repeat(flags: Record<string, string>, words: Words): string {
+  return formatFor({ flags, accepted: [] }, words);
 }
 
 async function forAll(
@@ -85,7 +86,8 @@ describe("a printed command", () => {
     requires("linux"),
     () =>
       forAll((name, path) => {
-        const connection = { "to-token-file": path };
+        const own = { endpoint: "c:1", "token-file": `${path}2`, ca: path };
+        const connection = { "to-token-file": path, ...own };
         const orders = {
           name,
           urls: "a:1",
@@ -101,11 +103,10 @@ describe("a printed command", () => {
           () => judgeSilence({ ...orders, connection }, PLAN, silence),
           Error,
         );
-        const own = { endpoint: "c:1", "token-file": `${path}2`, ca: path };
-        assertEquals(parse(repeat(own, message)), {
+        assertEquals(parse(message), {
           name: "groups move",
           args: [name],
-          flags: { to: "http://b:1", cancel: "true", ...connection, ...own },
+          flags: { to: "http://b:1", cancel: "true", ...connection },
         });
       }),
   );
@@ -116,9 +117,9 @@ describe("a printed command", () => {
     () =>
       forAll((group, table) => {
         const own = { key: table, group, endpoint: "a:1" };
-        const given = { group: "other", endpoint: "b:1", ca: "ca", limit: "1" };
+        const given = { group: "other", endpoint: "b:1", ca: "ca" };
         assertEquals(
-          parse(repeat(given, formatCommand("data", [table], own))),
+          parse(repeat(given, suggest("data", [table], own))),
           {
             name: "data",
             args: [table],
@@ -128,17 +129,31 @@ describe("a printed command", () => {
       }),
   );
 
-  it("gets the endpoint in an error, but not in JSON", () => {
-    const message = `Run ${formatCommand("groups")}`;
-    const body = JSON.stringify({ error: { code: "conflict", message } });
-    return withServer(
+  it("gets the endpoint in an error, whose other text stays as it is", async () => {
+    let body = "";
+    await withServer(
       (_, response) => response.writeHead(409).end(body),
       async (address) => {
         const endpoint = `--endpoint=${address}`;
-        for (const command of ["status", "data"]) {
-          const { err } = await balsa(command, endpoint);
-          assertEquals(err, `Run \`balsa groups ${endpoint}\``);
-          assertEquals((await balsa(command, endpoint, "--json")).err, body);
+        const create = ["groups", "create", "a", "--force", endpoint];
+        for (const tricky of await trickyTexts("a", 12)) {
+          const text = tricky.replace(/[\n\u2028]/g, " ");
+          const options = phrase`${nameOption("force")} ${nameOption("kind")}`;
+          const words = phrase`${text} ${suggest("groups")} ${options}`;
+          const { error } =
+            describeFailure(new HttpError(409, "conflict", words), "GET").body;
+          body = JSON.stringify({ error });
+          const message =
+            `${text} \`balsa groups ${endpoint}\` --force the option \`kind\``;
+          assertEquals((await balsa(...create)).err, message);
+          assertEquals(JSON.parse((await balsa(...create, "--json")).err), {
+            error: { code: "conflict", message },
+          });
+          // Another release may send no parts, or other ones.
+          for (const parts of [undefined, [[{ text: "a", command: 1 }]]]) {
+            body = JSON.stringify({ error: { ...error, parts } });
+            assertEquals((await balsa(...create)).err, `${words}`);
+          }
         }
       },
     );

@@ -59,7 +59,7 @@ describe("withAction()", () => {
     assertEquals([error.leader, error.outcome], [null, "notAppended"]);
     assert(error.cause === cause);
     assertEquals(actionOf(error), "Cannot purge");
-    assertEquals(toClause(error), "cannot purge: no leader: none");
+    assertEquals(`${toClause(error)}`, "cannot purge: no leader: none");
   });
 
   it("quotes the whole message if its action is unknown", () => {

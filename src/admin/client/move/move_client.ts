@@ -20,7 +20,6 @@ import {
 } from "../../../http/admin_client.ts";
 import { redactUrls } from "../../../util/redact.ts";
 import { within } from "../../../util/timers.ts";
-import { completeCommands, type Flags } from "../../../util/quote_words.ts";
 import type { RunStep } from "./mover.ts";
 
 const PROBE_MS = 5_000;
@@ -30,17 +29,13 @@ export class MoveClient {
   readonly #name: string;
   readonly #address: AdminAddress;
   readonly #options: AdminClientOptions;
-  readonly #flags: Flags;
   #hasResponded = false;
 
-  /** @param flags Direct the commands that this cluster suggests at this cluster. */
   constructor(
     name: string,
     address: AdminAddress,
     options: Omit<AdminClientOptions, "toError">,
-    flags: Flags,
   ) {
-    this.#flags = flags;
     this.#name = name;
     this.#address = address;
     this.#options = { ...options, toError: (failed) => this.#toError(failed) };
@@ -105,9 +100,7 @@ export class MoveClient {
     return fromErrorData({
       ...error,
       code: isKnown ? sent : status < 500 ? refusal : "noLeader",
-      message: `${
-        completeCommands(text, () => this.#flags)
-      } (reported by ${this.http.label})${advice}`,
+      message: `${text} (reported by ${this.http.label})${advice}`,
     });
   }
 }

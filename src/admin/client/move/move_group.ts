@@ -17,6 +17,7 @@ import { formatBytes } from "../../../util/format_bytes.ts";
 import { NUMBER_PREFIX } from "../../../util/group_selector.ts";
 import type { Flags } from "../../../util/quote_words.ts";
 import { redactUrls } from "../../../util/redact.ts";
+import type { Reader } from "../../../util/suggestions.ts";
 import { sleep } from "../../../util/timers.ts";
 import { uploadSchema } from "../../schemas.ts";
 import { uploadBackup } from "../upload_backup.ts";
@@ -133,6 +134,8 @@ interface MoveCommand {
   readonly endpoints: readonly string[];
   /** The file of the destination's token, unless the source's token is used. */
   readonly toTokenFile?: string | undefined;
+  /** Has the flags that reach the source. */
+  readonly reader: Reader;
   readonly from: SettingNames;
   readonly to: SettingNames;
 }
@@ -148,18 +151,20 @@ export async function moveGroupAmong(
     options;
   const urls = command?.endpoints ?? [options.to.url];
   const to = urls.map((url) => redactUrls(url)).join();
-  // The command line adds the flags of the source itself.
-  const endpoint = command ? undefined : redactUrls(options.from.url);
+  const { accepted, flags: own } = command?.reader ??
+    { accepted: [], flags: { endpoint: redactUrls(options.from.url) } };
   const connect = (side: "from" | "to", role: string, flags: Flags) =>
     new MoveClient(name, options[side], {
       role,
       names: command?.[side],
+      reader: { accepted, flags },
       signal,
-    }, flags);
-  const source = connect("from", "source", { endpoint });
+    });
+  const source = connect("from", "source", own);
   const destination = connect("to", "destination", {
+    ...own,
     endpoint: to,
-    "token-file": command?.toTokenFile,
+    "token-file": command?.toTokenFile ?? own["token-file"],
   });
   const copy = async (move: MovePlan) => {
     // By number, so that a late request cannot get a later group with this name.
@@ -191,7 +196,7 @@ export async function moveGroupAmong(
     destination: destination.runStep,
     findResponder: () => destination.findResponder(urls),
     urls: to,
-    connection: { "to-token-file": command?.toTokenFile, endpoint },
+    connection: { "to-token-file": command?.toTokenFile, ...own },
     cancel,
     force,
     lost: options.lost ?? [],

@@ -215,9 +215,10 @@ class Mover {
       if (found.plan?.id !== plan.id) return;
       await sleep(POLL_MS);
     }
+    const { "to-token-file": _, ...flags } = this.#options.connection ?? {};
     throw new Error(
       `The group is still fenced in the source. Run ${
-        formatCommand("explain", [], { group: name })
+        formatCommand("explain", [], { group: name, ...flags })
       } to see why`,
     );
   }

@@ -27,6 +27,13 @@ import { REPAIR } from "../../../machines/define/calls.ts";
 import { RELEASE_ID } from "../../../machines/define/state/fingerprint.ts";
 import { clip } from "../../../util/clip.ts";
 import { nameGroup } from "../../../util/group_selector.ts";
+import {
+  nameOption,
+  partsOf,
+  phrase,
+  phraseRefusal,
+} from "../../../util/phrase.ts";
+import { suggest } from "../../../util/suggestions.ts";
 import { audit, identify } from "../../http/audit.ts";
 import {
   findDatabase,
@@ -101,9 +108,11 @@ function findMember(context: Context, view: HostView): AnyDefinedGroup {
   const reason = view.catalog?.member.group === member.group
     ? "it is the catalog, which has no tables"
     : "its machine is not from defineMachine()";
-  const message = `Cannot use ${
+  const message = phrase`Cannot use ${
     nameGroup(name)
-  }: ${reason}. Choose another group with --group; \`balsa groups\` lists them`;
+  }: ${reason}. Choose another group with --group; ${
+    suggest("groups")
+  } lists them`;
   throw new HttpError(404, "noTables", message);
 }
 
@@ -233,10 +242,13 @@ function addCallRoute(app: OpenAPIHono, parts: Parts): void {
  * because the ID is probably mistyped.
  */
 function assertNamed(member: AnyGroup, release: string): void {
-  const problem = member.status().versions?.problem;
-  if (problem === undefined || problem.includes(`accept ${release}`)) return;
+  const problem = phraseRefusal(member.status().versions);
+  const isNamed = partsOf(problem).some(({ command }) =>
+    command?.[0] === "release accept" && command[1][0] === release
+  );
+  if (problem === "" || isNamed) return;
   const message =
-    `Cannot accept ${release}: member ${member.id} has not refused a release with this ID (${problem})`;
+    phrase`Cannot accept ${release}: member ${member.id} has not refused a release with this ID (${problem})`;
   throw new HttpError(422, "invalidRepair", message);
 }
 
@@ -295,8 +307,9 @@ function findMethods(
   if (found !== undefined && other === undefined) return found;
   const reason = found === undefined
     ? `expected one of ${all.flatMap(Object.keys).join(", ")}`
-    : "it is both a command and a query, so set the option `kind`";
-  throw new HttpError(400, "badRequest", `Cannot call ${name}: ${reason}`);
+    : phrase`it is both a command and a query, so set ${nameOption("kind")}`;
+  const message = phrase`Cannot call ${name}: ${reason}`;
+  throw new HttpError(400, "badRequest", message);
 }
 
 function refuseCall(error: unknown): never {

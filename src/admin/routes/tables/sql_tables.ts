@@ -11,6 +11,8 @@ import { quoteName, quoteText } from "../../../codec/sql_text.ts";
 import type { SqlAccess } from "../../../contracts/sql_access.ts";
 import { MAX_PAGE_ROWS } from "../../../machines/define/browse.ts";
 import { HttpError } from "../../http_error.ts";
+import { phrase, type Words } from "../../../util/phrase.ts";
+import { suggest } from "../../../util/suggestions.ts";
 import { formatCursor, readCursor, requireTable } from "./pages.ts";
 import type { PageQuery, TableReader } from "./schemas.ts";
 
@@ -100,10 +102,11 @@ function toLiteral([column]: KeyPart): string {
 }
 
 function parseCursor(query: PageQuery, key: KeyPart[]): string[] | undefined {
-  const refuse = (why: string) =>
-    new HttpError(400, "badRequest", `Cannot read ${query.table}: ${why}`);
+  const action = `Cannot read ${query.table}`;
+  const refuse = (why: Words) =>
+    new HttpError(400, "badRequest", phrase`${action}: ${why}`);
   if (query.key !== undefined || query.index !== undefined || query.prefix) {
-    throw refuse("to filter an SQL table, use `balsa sql`");
+    throw refuse(phrase`to filter an SQL table, use ${suggest("sql")}`);
   }
   if (!query.after) return undefined;
   const parts = readCursor([query.table, key], query).toString().split(",");

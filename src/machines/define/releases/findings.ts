@@ -8,6 +8,7 @@ import type { RowId } from "../store/records.ts";
 import { FIELDS, Store } from "../store/store.ts";
 import { put, type Write } from "../store/writes.ts";
 import { TIMERS } from "../timers/timer_table.ts";
+import { joinWords, phrase, type Words } from "../../../util/phrase.ts";
 import { suggestRepair } from "./repair.ts";
 
 /** Returns why the release rejects a record, or `undefined`. */
@@ -26,7 +27,7 @@ const NO_VALUE = new Uint8Array(0);
 export class Findings {
   readonly #keys = new Store();
   /** A summary for each table. It is missing while its count is out of date. */
-  readonly #summaries = new Map<string, string>();
+  readonly #summaries = new Map<string, Words>();
   /**
    * The tables that were written after their summary was made. A write to one
    * row can make another valid, by removing its duplicate in a unique index.
@@ -37,7 +38,7 @@ export class Findings {
     return this.#keys.names;
   }
 
-  get summaries(): [table: string, summary: string][] {
+  get summaries(): [table: string, summary: Words][] {
     return [...this.#summaries].sort();
   }
 
@@ -70,7 +71,7 @@ export class Findings {
   summarize(table: string, validate: RecordCheck, group: string): void {
     const tree = this.#keys.tree(table);
     if (tree === undefined) return;
-    const examples: string[] = [];
+    const examples: Words[] = [];
     this.#written.delete(table);
     // Rows of one table tend to have the same mistake, but fields do not.
     for (const [key] of tree.from("")) {
@@ -90,6 +91,9 @@ export class Findings {
       : "row";
     const count = countOf(tree.size, noun);
     const place = noun === "row" ? ` of ${table}` : "";
-    this.#summaries.set(table, `${count}${place} (${examples.join("; ")})`);
+    this.#summaries.set(
+      table,
+      phrase`${count}${place} (${joinWords(examples, "; ")})`,
+    );
   }
 }

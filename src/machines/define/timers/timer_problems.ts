@@ -6,9 +6,10 @@
 import { decodeCbor } from "../../../codec/cbor.ts";
 import { QUOTA_ADVICE } from "../../../contracts/problem_list.ts";
 import type { Problem } from "../../../contracts/problems.ts";
-import { formatCommand } from "../../../util/quote_words.ts";
 import { decodeKey, toBounds } from "../store/keys.ts";
 import type { Store } from "../store/store.ts";
+import { phrase, worded } from "../../../util/phrase.ts";
+import { suggest } from "../../../util/suggestions.ts";
 import {
   POSTPONED,
   QUARANTINE,
@@ -45,13 +46,13 @@ export function listFailedTimers(
       : tasks.has(name)
       ? `a task ${name} has failed and is being retried: fix the cause`
       : `a timer of the command ${name} has failed and is being retried: fix the command`;
-    const cancel = formatCommand("timers cancel", [id], { group });
+    const cancel = suggest("timers cancel", [id], { group });
     // Do not suggest cancelling a timer that only waits for free space. It is
     // healthy, and its work would be lost.
     const message = error === "storeFull" && !tasks.has(name)
       ? `a timer of the command ${name} cannot run because the state is full. ${QUOTA_ADVICE}`
-      : `${what}, or run ${cancel} (${error})`;
-    found.push({ code: "timerFailed", subject: name, message });
+      : phrase`${what}, or run ${cancel} (${error})`;
+    found.push({ code: "timerFailed", subject: name, ...worded`${message}` });
   }
   return found;
 }
@@ -72,14 +73,13 @@ function* listQuarantined(
     const until = new Date(dueAt).toISOString();
     const isPaused = decodeCbor(quarantines.value) === 0;
     const reason = isPaused && readBreaker(store, name).reason ||
-      readTimer(store, dueAt, id).error;
+      `${readTimer(store, dueAt, id).error}`;
     const kind = tasks.has(name) ? "task" : "command";
-    const retry = formatCommand("timers retry", [id], { group });
+    const retry = suggest("timers retry", [id], { group });
     yield {
       code: "timerQuarantined",
       subject: name,
-      message:
-        `timer ${id} of the ${kind} ${name} is quarantined until ${until} (${count} in all): fix the ${kind} and run ${retry}, or cancel the timer (${reason})`,
+      ...worded`timer ${id} of the ${kind} ${name} is quarantined until ${until} (${count} in all): fix the ${kind} and run ${retry}, or cancel the timer (${reason})`,
     };
     first = tree.first(to);
   }

@@ -8,8 +8,14 @@ import { adminApp } from "@balsa/raft/admin";
 import { MAX_PAGES } from "../../../../src/admin/dashboard/dashboard.ts";
 import { Reporter } from "../../../../src/admin/dashboard/report.ts";
 import { Traffic } from "../../../../src/admin/dashboard/traffic.ts";
+import { findProblemList } from "../../../../src/contracts/problem_list.ts";
 import { HostView } from "../../../../src/admin/cluster/host_view.ts";
-import { assertEachMentions } from "../../../support/messages.ts";
+import {
+  assertEachMentions,
+  assertMentions,
+} from "../../../support/messages.ts";
+import { present } from "../../../support/present.ts";
+import { trickyTexts } from "../../../support/tricky_text.ts";
 import { sleep } from "../../../support/waiting.ts";
 import {
   call,
@@ -42,7 +48,7 @@ describe("the dashboard", () => {
     const connected = { ...peer, state: "connected", reason: null } as const;
     const lost = { ...peer, state: "unreachable", reason: "timeout" } as const;
     const lines = await linesOf([connected, lost, lost, connected, lost]);
-    const problem = [/^Warning/, "member 2", "timeout"];
+    const problem = [/^Warning/, "member 2"];
     assertEachMentions(lines, ["started"], problem, problem);
   });
 
@@ -58,14 +64,35 @@ describe("the dashboard", () => {
       kind: "taken",
     } as const;
     const lines = await linesOf([failed(5), failed(6), taken, failed(8)]);
-    // The paths of the server are not shown.
     assertEachMentions(
       lines,
       ["started"],
-      [/^Warning/, " 5.snapshot"],
+      [/^Warning/, "snapshotFailed"],
       ["taken", 7],
-      [/^Warning/, " 8.snapshot"],
+      [/^Warning/, "snapshotFailed"],
     );
+  });
+
+  it("reports no path from an event, a problem or a stop", async () => {
+    const { host, member } = cluster.at(1);
+    for (const path of await trickyTexts("/hidden", 20)) {
+      const reason = { code: "storageFailed", message: path } as const;
+      const lines = await linesOf([
+        { type: "peer", id: 2, state: "connected", reason: null },
+        { type: "peer", id: 2, state: "unreachable", reason: path },
+        { type: "snapshotProblem", index: 1, code: "corrupt", reason: path },
+        { type: "stopped", reason },
+      ]);
+      const remove = present(findProblemList(member))
+        .add(() => [{ code: "custom", message: path }]);
+      const reporter = new Reporter(new HostView(host, 1), new Traffic());
+      const shown = JSON.stringify([lines, reporter.report(member)]);
+      const explained = member.explain().reasons.join();
+      remove();
+      assertMentions(shown, "storageFailed", "custom");
+      assert(!shown.includes("hidden"), shown);
+      assertMentions(explained, "/hidden");
+    }
   });
 
   it("is a single page whose CSP allows only its own script, style and origin", async () => {

@@ -453,7 +453,7 @@ export class Site implements ClusterProgram {
     const ageMs = this.#now - since;
     if (ageMs < 2_000) return;
     const isShown = isIn(
-      isUnclaimed ? [...view.unclaimed().values()] : view.pending(),
+      isUnclaimed ? [...view.unclaimed().values()] : view.pending().map(String),
     );
     const needsProblem = isUnclaimed ||
       stage !== "restoring" && ageMs > PROBLEM_MS;
