@@ -6,15 +6,12 @@ import { isRaftError } from "@balsa/raft";
 import { exitWithError } from "@balsa/raft/member";
 import { launch } from "./launch.ts";
 import { serve } from "./serve.ts";
-import { readCommandLine, withFlagNames } from "./settings.ts";
+import { readCommandLine } from "./settings.ts";
 
 const { command, settings } = readCommandLine();
 try {
   await (command === "serve" ? serve(settings) : launch(settings));
 } catch (error) {
-  if (error instanceof RangeError || isRaftError(error)) {
-    error.message = withFlagNames(error.message);
-  }
   // A shutdown that interrupts the start is not a failure.
   if (!isRaftError(error, "stopped")) await exitWithError(error);
 }

@@ -41,7 +41,7 @@ const schema = z.object({
   http: address.default("127.0.0.1:8001").describe("address for clients"),
   advertise: address.optional().describe("--http as clients reach it"),
   nodeHttp: toggle.describe("serve clients with node:http on Deno or Bun"),
-  raft: z.string().default("127.0.0.1:9001").describe("address for peers"),
+  raft: z.string().default("127.0.0.1:9001").describe("`address` for peers"),
   raftListen: address.optional().describe("where to listen, if not at --raft"),
   members: members.optional().describe("all Raft addresses: [ID=]ADDRESS,…"),
   expect: count.optional().describe("cluster size, if --members is a DNS name"),
@@ -122,12 +122,6 @@ export function readCommandLine(): { command: string; settings: Settings } {
     console.error(`${explain(error as Error)}\nSee --help for all flags.`);
     process.exit(2);
   }
-}
-
-/** Replaces the library's options in a message with the flags that set them. */
-export function withFlagNames(message: string): string {
-  return message.replace(/`(id|insecure|join|members)(: true)?`/g, "--$1")
-    .replaceAll("`address`", "--raft").replaceAll("`secret`", "--secret-file");
 }
 
 function toFlagName(setting: PropertyKey): string {

@@ -68,11 +68,6 @@ export class Log implements Logger {
   #line(level: LogLevel, message: string, fields?: LogFields): void {
     const least = LOG_LEVELS.indexOf(this.settings.level);
     if (LOG_LEVELS.indexOf(level) > least) return;
-    // The library's advice names its own options, which operators cannot set.
-    const text = message.replaceAll("`address`", "--raft").replace(
-      /`(?:recovery\.)?(id|join|members|moved|recheck)(?:: true)?`/g,
-      "--$1",
-    );
-    this.#write(this.format(level, text, fields));
+    this.#write(this.format(level, message, fields));
   }
 }

@@ -109,7 +109,10 @@ describe("deno task kv", () => {
         ...[`--http=127.0.0.1:${port}`, `--raft=127.0.0.1:${raft}`],
         `--data=${data}`,
       ]);
-    assertMatch((await serve(port + 2).end()).err, /--members .* but --raft/);
+    assertMatch(
+      (await serve(port + 2).end()).err,
+      /`members` .* but `address`/,
+    );
     const corrected = serve(port + 1);
     await corrected.line(/^ready/).finally(() => corrected.signal("SIGKILL"));
   });

@@ -12,10 +12,3 @@ it("The log escapes controls in both formats, and JSON keeps its value", () => {
   const { message, peer } = JSON.parse(line);
   assertEquals([message, peer], [text, text]);
 });
-
-it("The log names flags instead of the library's options", () => {
-  const lines: string[] = [];
-  new Log((line) => lines.push(line))
-    .warn("`address` `members` `join: true` `recovery.recheck` `balsa add`");
-  assertEquals(lines, ["--raft --members --join --recheck `balsa add`"]);
-});

@@ -226,7 +226,7 @@ describe("a stopped cluster", () => {
       lost.err,
       `If the host is at "127.0.0.1:${
         now[0]
-      }" now, start it with the option --moved`,
+      }" now, start it with the option \`recovery.moved\``,
     );
 
     const moved = ["--moved", "--members", members(IDS, now)];
@@ -248,7 +248,7 @@ describe("a stopped cluster", () => {
     assertEquals(await get(present(servers[2]), "kept"), "still");
     await servers[1]?.line(
       new RegExp(
-        `host 127.0.0.1:${now[1]} ignores the option --raft`,
+        `host 127.0.0.1:${now[1]} ignores the option \`address\``,
       ),
       "err",
     );
@@ -263,7 +263,7 @@ describe("a stopped cluster", () => {
     assertEquals(code, 3, err);
     assertStringIncludes(
       err,
-      "Cannot start a host with the option --moved",
+      "Cannot start a host with the option `recovery.moved`",
     );
   });
 });

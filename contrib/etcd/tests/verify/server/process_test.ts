@@ -336,7 +336,7 @@ describe("serve", () => {
     const index = await diverge(join(directory, "wrong"));
     const { code, err } = await start(args).end();
     assertEquals(code, 3, err);
-    assertStringIncludes(err, `--recheck set to ${index}`);
+    assertStringIncludes(err, `\`recovery.recheck\` set to ${index}`);
     await start([...args, "--recheck", `${index}`]).line(/^ready/);
   });
 
