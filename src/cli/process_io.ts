@@ -11,7 +11,7 @@ import {
   createStreamWriter,
   LineWriter,
   MAX_WAITING_LENGTH,
-  type WriteBytes,
+  type WriteText,
 } from "../util/line_writer.ts";
 import { within } from "../util/timers.ts";
 
@@ -24,8 +24,8 @@ export interface CommandIo {
   readonly input?: Readable & { readonly isTTY?: boolean };
   /** Writes a line to standard output. Lines are never dropped. */
   readonly out: (line: string) => void;
-  /** Writes raw bytes to standard output, after the earlier lines of `out`. */
-  readonly write: WriteBytes;
+  /** Writes raw text to standard output, after the earlier lines of `out`. */
+  readonly write: WriteText;
   /**
    * Writes a line to standard error without blocking. If the reader is too
    * slow, lines are dropped and counted.
@@ -67,7 +67,7 @@ export function openProcessIo(
   );
   return {
     out: (line) => output.line(line),
-    write: (bytes) => output.written().then(() => writeOutput(bytes)),
+    write: writeOutput,
     err: (line) => errors.line(line),
     bar: isatty(2) ? drawBar : undefined,
     isTerminal: isatty(1),

@@ -48,7 +48,7 @@ export class Terminal {
   async stream(lines: readonly string[]): Promise<boolean> {
     const text = lines.map((line) => `${escapeControls(line)}\n`).join("");
     try {
-      await this.#io.write(new TextEncoder().encode(text));
+      await this.#io.write(text);
       return true;
     } catch (error) {
       if (isClosedPipe(error)) return false;

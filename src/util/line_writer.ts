@@ -10,9 +10,10 @@ import { isInstance } from "./realm.ts";
 import { isWorkerd } from "./runtime.ts";
 
 /**
- * Writes bytes in the background. Rejects if the reader has closed the pipe.
+ * Writes text in the background, after that of earlier calls. Rejects if the
+ * reader has closed the pipe.
  */
-export type WriteBytes = (bytes: Uint8Array) => Promise<void>;
+export type WriteText = (text: string) => Promise<void>;
 
 /** Maximum number of characters buffered for standard error. */
 export const MAX_WAITING_LENGTH: number = 64 << 10;
@@ -24,17 +25,12 @@ const FULL_PIPE_MS = 50;
  * not block the process.
  */
 export class LineWriter {
-  readonly #write: WriteBytes;
+  readonly #write: WriteText;
   readonly #maxLength: number;
   readonly #format: (message: string) => string;
-  #waiting: string[] = [];
-  /** Sum of the lengths of `#waiting`. */
+  /** Length of the lines that are not written yet. */
   #waitingLength = 0;
-  /**
-   * Settles when all lines are written. `undefined` while nothing is being
-   * written.
-   */
-  #writing: Promise<void> | undefined;
+  #written: Promise<unknown> = Promise.resolve();
   #dropped = 0;
   /** The first write error. */
   #failure: unknown;
@@ -42,12 +38,12 @@ export class LineWriter {
   #unreported = 0;
 
   /**
-   * Calls `write` serially. Lines that would grow the backlog beyond
-   * `maxLength` characters are dropped, unless the backlog is empty. `format`
-   * builds the line that reports the drops.
+   * Lines that would grow the backlog beyond `maxLength` characters are
+   * dropped, unless the backlog is empty. `format` builds the line that reports
+   * the drops.
    */
   constructor(
-    write: WriteBytes,
+    write: WriteText,
     maxLength: number,
     format: (message: string) => string = (message) => message,
   ) {
@@ -68,47 +64,37 @@ export class LineWriter {
   /** Writes a line, or drops it if the backlog is full. */
   line(text: string): void {
     const length = this.#waitingLength + text.length;
-    if (this.#waiting.length > 0 && length > this.#maxLength) this.#drop(1);
-    else this.#add(text);
-    this.#writing ??= this.#writeAll();
+    if (this.#waitingLength > 0 && length > this.#maxLength) this.#drop();
+    else this.#written = this.#send(`${text}\n`, this.#written);
   }
 
   /** Resolves once all lines are written or dropped. */
   async written(): Promise<void> {
-    await this.#writing;
+    do await this.#written; while (this.#waitingLength > 0);
   }
 
-  async #writeAll(): Promise<void> {
-    while (this.#waiting.length > 0) {
-      const lines = this.#waiting;
-      this.#waiting = [];
-      this.#waitingLength = 0;
-      try {
-        await this.#write(new TextEncoder().encode(`${lines.join("\n")}\n`));
-        this.#reportDropped();
-      } catch (error) {
-        // The reader may have closed the pipe, as in `program | head`. Keep
-        // running.
-        this.#failure ??= error;
-        this.#drop(lines.length);
-      }
-    }
-    this.#writing = undefined;
-  }
-
-  #add(text: string): void {
-    this.#waiting.push(text);
+  async #send(text: string, earlier: Promise<unknown>): Promise<void> {
     this.#waitingLength += text.length;
+    try {
+      // Do not wait for earlier lines, because the process may be about to crash.
+      await this.#write(text).finally(() => this.#waitingLength -= text.length);
+      if (this.#waitingLength === 0) this.#reportDropped();
+    } catch (error) {
+      // The reader may have closed the pipe, as in `program | head`.
+      this.#failure ??= error;
+      this.#drop();
+    }
+    await earlier;
   }
 
-  #drop(count: number): void {
-    this.#dropped += count;
-    this.#unreported += count;
+  #drop(): void {
+    this.#dropped++;
+    this.#unreported++;
   }
 
   #reportDropped(): void {
     if (this.#unreported === 0) return;
-    this.#add(this.#format(
+    this.line(this.#format(
       `dropped ${this.#unreported} log lines: standard error was not read in time`,
     ));
     this.#unreported = 0;
@@ -128,7 +114,7 @@ interface DenoStream {
 /** A standard stream of Node or Bun. */
 interface NodeStream {
   on(event: "error", listener: () => void): void;
-  write(bytes: Uint8Array, done: (error?: Error | null) => void): void;
+  write(text: string, as: "utf8", done: (error?: Error | null) => void): void;
 }
 
 /** Returns false in browsers and on most edge runtimes. */
@@ -145,39 +131,32 @@ export function hasStandardError(): boolean {
  * blocks the whole process while a pipe is full, so this uses Deno's own
  * stream.
  */
-export function createStreamWriter(name: "stdout" | "stderr"): WriteBytes {
+export function createStreamWriter(name: "stdout" | "stderr"): WriteText {
   const own: DenoStream | undefined = Reflect.get(globalThis, "Deno")?.[name];
   if (own !== undefined) {
-    return async (bytes) => {
-      for (let at = 0; at < bytes.length;) {
-        at += await writeSome(own, bytes.subarray(at));
-      }
-    };
+    let last: Promise<void> = Promise.resolve();
+    return (text) => last = last.catch(noop).then(() => writeAll(own, text));
   }
   const stream: NodeStream = Reflect.get(globalThis, "process")[name];
   // Each write reports its own error, but without a listener, the "error" event
   // would end the process.
   stream.on("error", noop);
-  return (bytes) =>
+  // PM2 replaces `write` with a function that takes only this form of the call.
+  return (text) =>
     new Promise((resolve, reject) => {
-      stream.write(bytes, (error) => {
-        if (error) reject(error);
-        else resolve();
-      });
+      stream.write(text, "utf8", (error) => error ? reject(error) : resolve());
     });
 }
 
-async function writeSome(
-  stream: DenoStream,
-  bytes: Uint8Array,
-): Promise<number> {
-  try {
-    return await stream.write(bytes);
-  } catch (error) {
-    // The pipe is full, and another process that shares it has made it
-    // non-blocking.
-    if (!(isInstance(error, Error) && error.name === "WouldBlock")) throw error;
-    await sleep(FULL_PIPE_MS);
-    return 0;
+async function writeAll(stream: DenoStream, text: string): Promise<void> {
+  for (let rest = new TextEncoder().encode(text); rest.length > 0;) {
+    try {
+      rest = rest.subarray(await stream.write(rest));
+    } catch (error) {
+      // The pipe is full, and another process that shares it has made it
+      // non-blocking.
+      if (!isInstance(error, Error) || error.name !== "WouldBlock") throw error;
+      await sleep(FULL_PIPE_MS);
+    }
   }
 }

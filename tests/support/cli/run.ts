@@ -25,8 +25,8 @@ export async function capture(
   const code = await run({
     out: (line) => void (out += `${line}\n`),
     err: (line) => void err.push(line),
-    write: (bytes) => {
-      out += new TextDecoder().decode(bytes);
+    write: (text) => {
+      out += text;
       return Promise.resolve();
     },
     written: () => Promise.resolve(),

@@ -7,10 +7,10 @@ class SlowReader {
   text = "";
   #takes: (() => void)[] = [];
 
-  readonly write = (bytes: Uint8Array): Promise<void> =>
+  readonly write = (text: string): Promise<void> =>
     new Promise((resolve) => {
       this.#takes.push(() => {
-        this.text += new TextDecoder().decode(bytes);
+        this.text += text;
         resolve();
       });
     });
@@ -41,9 +41,8 @@ describe("LineWriter", () => {
 
   it("drops lines if the reader is too slow, and reports their number later", async () => {
     const reader = new SlowReader();
-    const writer = new LineWriter(reader.write, 10);
-    // The first line is being written, the next two lines wait, and the last
-    // two do not fit.
+    const writer = new LineWriter(reader.write, 17);
+    // The last two lines do not fit.
     for (const line of ["first", "second", "3rd", "4th", "5th"]) {
       writer.line(line);
     }

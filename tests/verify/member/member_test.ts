@@ -128,6 +128,18 @@ for (const runtime of RUNTIMES) {
       assertEquals((await foreign.end()).code, 3);
     });
 
+    it("logs every line as text if a supervisor has replaced stderr.write", async () => {
+      const [raft, port = 0] = await freePorts(2);
+      const service = start(runtime, {
+        ...{ id: 1, members: [`127.0.0.1:${raft}`], port },
+        directory: temporaryDirectory(),
+      }, `WRAPS_STDERR=1 exec "$@"`);
+      await service.line(/^ready/);
+      await ask(port, "/", "throw");
+      const { err } = await service.end();
+      assertMatch(err, /starts a new log[^]*member 1 failed: machineFailed/);
+    });
+
     it("refuses a second worker of node:cluster each address of the first", async () => {
       const [a, b, c] = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
       const member = (address = a, options = {}) => ({

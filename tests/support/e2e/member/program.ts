@@ -3,6 +3,7 @@
  * with the options. It proposes without a session, so no retry hides a lost write.
  */
 import cluster from "node:cluster";
+import { writeSync } from "node:fs";
 import process from "node:process";
 import { serve } from "@hono/node-server";
 import { isRaftError } from "@balsa/raft";
@@ -18,6 +19,15 @@ import { sleep, until } from "../../waiting.ts";
 const { port, shutdown, stopsAtWarning, tellsClients, ...options } = JSON.parse(
   process.env["OPTIONS"] ?? process.argv[2] ?? "",
 );
+if (process.env["WRAPS_STDERR"]) {
+  // As in PM2: no overloads, and a write takes time.
+  const write = (text: unknown, _: unknown, done?: () => void) =>
+    setTimeout(() => {
+      writeSync(2, `${text}`);
+      done?.();
+    }, 20);
+  Object.assign(process.stderr, { write });
+}
 if (options.workers) {
   // Starts each worker once the previous one is ready or has exited.
   for (const worker of options.workers) {
