@@ -31,7 +31,7 @@ import {
   decideFinish,
   describeArrival,
   findMoving,
-  isDestination,
+  mayDecide,
   type OwnCluster,
 } from "./decisions/moves.ts";
 import { refuse } from "./decisions/step.ts";
@@ -78,6 +78,7 @@ const GROUP_STATE = z.object({
 const NAME_STATE = z.object({
   deployment: z.string(),
   clusterId: z.int(),
+  revision: z.optional(z.int()),
   /** Present if the name has a group that is not moving. */
   state: z.optional(GROUP_STATE),
   plan: z.optional(MOVE_PLAN),
@@ -134,6 +135,7 @@ export class Moves implements MoveSteps {
     }
     return {
       ...this.#cluster,
+      revision: this.#groups.list.revision,
       plan,
       movedTo: this.#groups.list.movedTo(name),
       isRecovered: entry && this.#groups.list.predatesRecovery(entry),
@@ -190,10 +192,10 @@ export class Moves implements MoveSteps {
       readonly backup: AsyncIterable<Uint8Array>;
     },
   ): Promise<LocalGroup> {
-    // A recovery may have lost this cluster's refusal of the plan.
-    if (!isDestination(this.#cluster, move)) {
+    // A recovery may have lost this cluster's decision on the plan.
+    if (!mayDecide(this.#groups.list, name, move, this.#cluster)) {
       const wait = this.#steps.begin("move", name);
-      throw conflict(wait, "this is not its destination");
+      throw conflict(wait, "this is not its destination, or was recovered");
     }
     const ending = new AbortController();
     const upload = { planId: move.id, ending, waitingSince: Infinity };
@@ -270,7 +272,7 @@ export class Moves implements MoveSteps {
   /** Refuses a plan for good, unless its group has been accepted. */
   async decide(name: string, plan: MovePlan): Promise<StepOutput<"decide">> {
     const wait = await this.#beginChange(name);
-    if (isDestination(this.#cluster, plan)) {
+    if (mayDecide(this.#groups.list, name, plan, this.#cluster)) {
       await this.#steps.transact(decision(plan, null), wait);
     }
     return await this.#inspect(

@@ -109,7 +109,8 @@ const CONSISTENCY: FlagSpec = {
 };
 const FORCE_NAME: FlagSpec = {
   name: "force",
-  help: "use the name even if its group has moved to another cluster",
+  help:
+    "use the name even if its group has moved to another cluster, or restore it beside an unclaimed copy",
 };
 const YES: FlagSpec = {
   name: "yes",

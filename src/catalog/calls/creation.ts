@@ -53,7 +53,7 @@ export async function createGroup(
   const { list } = steps.groups;
   return await takeName(steps, name, wait, async () => {
     if (!list.all.has(name)) checkNewName(wait.action, name);
-    const unclaimed = list.unclaimed().find(({ owner }) => owner === name);
+    const [unclaimed] = list.unclaimed(name);
     const change = request(name, unclaimed, options);
     const result = await steps.change(`create ${name}`, change, wait, options);
     const facts = { ...options, ...result, unclaimed };

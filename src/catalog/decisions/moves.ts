@@ -44,6 +44,8 @@ export const ARRIVAL = z.object({
   isRecovered: z.boolean(),
   /** The deployment to which this one has moved the name, or is moving it. */
   movedTo: z.optional(z.string()),
+  /** Describes an unclaimed copy of the name, which may be the one that arrived. */
+  unclaimed: z.optional(z.string()),
 });
 
 /** The identity of the cluster that decides. */
@@ -54,8 +56,19 @@ export interface OwnCluster {
 
 // The destination.
 
-export function isDestination(cluster: OwnCluster, plan: MovePlan): boolean {
-  return plan.to === cluster.deployment && plan.clusterId === cluster.clusterId;
+/**
+ * Returns false in the wrong cluster, and in one that may have decided the plan
+ * in entries that it has lost. A repair keeps the cluster's identity.
+ */
+export function mayDecide(
+  list: Entries,
+  name: string,
+  { clusterId, id, to }: MovePlan,
+  cluster: OwnCluster,
+): boolean {
+  const revision = Number(id.split("@")[1] ?? list.revision);
+  return to === cluster.deployment && clusterId === cluster.clusterId &&
+    !list.predatesRecovery({ revision }) && list.unclaimed(name).length === 0;
 }
 
 /** Checks that the name is free, before the source is fenced. */
@@ -63,7 +76,7 @@ export function decideAdmission(
   { list }: CallState,
   name: string,
 ): CallStep<null> {
-  const unclaimed = list.unclaimed().find(({ owner }) => owner === name);
+  const [unclaimed] = list.unclaimed(name);
   const entry = list.all.get(name) ?? unclaimed;
   if (entry === undefined) return done(null);
   const hint = entry === unclaimed
@@ -99,6 +112,7 @@ export function describeArrival(
       list.hasMovedSince(name, plan),
     movedTo: onward?.to ?? list.movedTo(name),
     isRecovered: list.predatesRecovery({ revision: 0 }),
+    unclaimed: list.unclaimed(name).map(describeUnclaimed)[0],
   };
 }
 
@@ -112,7 +126,7 @@ function findVerdict(
   const draft = groupOf(list.all.get(draftOf(name)));
   if (group === null) return "refused";
   if (group === undefined) {
-    if (!isDestination(cluster, plan)) return "unknown";
+    if (!mayDecide(list, name, plan, cluster)) return "unknown";
     return draft === undefined ? "awaited" : "restoring";
   }
   if (group === draft) return "restoring";
@@ -146,6 +160,8 @@ export function decideBegin(
   const entry = list.all.get(name);
   const other = moveOf(entry);
   if (other !== undefined) return done(other);
+  const [unclaimed] = list.unclaimed(name);
+  if (unclaimed) return refuse("conflict", describeUnclaimed(unclaimed));
   if (entry?.stage === "active" && entry.group === plan.group && !committed) {
     return commit(beginMove(entry, plan));
   }
@@ -175,17 +191,24 @@ export function decideCancel(
 ): CallStep<null> {
   const entry = findMoving(list, name, plan);
   if (entry && !committed) return commit(cancelMove(entry));
+  const [unclaimed] = list.unclaimed(name);
+  if (unclaimed && moveOf(list.all.get(name))?.id === plan.id) {
+    const reason = "the move is canceled, but the group stays fenced";
+    return refuse("conflict", `${reason}. ${describeUnclaimed(unclaimed)}`);
+  }
   if (list.fateOf(plan.group) !== "moved") return done(null);
   return refuse("conflict", "another call has finished the move");
 }
 
-/** Returns an entry's move if it is canceled, and no host is restoring its group. */
+/**
+ * Returns an entry's move if it is canceled, and no host is restoring its group.
+ * An unclaimed copy may be an earlier revival, which has had writes since.
+ */
 export function findRevival(
   list: Entries,
   entry: CatalogEntry,
 ): MovePlan | undefined {
   const isCanceled = entry.stage === "active" && entry.isCanceled;
-  return isCanceled && !list.all.has(draftOf(entry.name))
-    ? entry.move
-    : undefined;
+  if (!isCanceled || list.all.has(draftOf(entry.name))) return;
+  return list.unclaimed(entry.name).length === 0 ? entry.move : undefined;
 }

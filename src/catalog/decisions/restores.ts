@@ -13,6 +13,7 @@ import {
   type KeyedCall,
   type MovePlan,
 } from "../list/entries.ts";
+import { describeUnclaimed } from "../list/pending.ts";
 import type { Entries } from "../list/view.ts";
 import { nameOption, phrase } from "../../util/phrase.ts";
 import {
@@ -103,6 +104,21 @@ function checkOld(restore: Restore, old?: GroupId): CallRefusal | undefined {
       // Another host may have revived the group, which has had writes since.
       return old === restore.move.group ? undefined : refuseExisting();
   }
+}
+
+/**
+ * Describes the unclaimed copy whose name a backup of another group would take. It
+ * may come from an earlier run of the same restore, and have had writes since.
+ */
+export function findHidden(
+  list: Entries,
+  restore: Restore,
+  backedUp: GroupId,
+): string | undefined {
+  if (restore.kind !== "new" || restore.isForced) return;
+  const copies = list.unclaimed(restore.name);
+  if (copies.some(({ group }) => group === backedUp)) return;
+  return copies.map(describeUnclaimed)[0];
 }
 
 /** Returns a refusal once a restore's draft can no longer be accepted. */

@@ -87,6 +87,7 @@ export const INITIAL_MEMBERS: z.ZodMiniType<InitialMember[]> = z.array(
 export type MovePlan = z.infer<typeof MOVE_PLAN>;
 
 export const MOVE_PLAN = z.strictObject({
+  /** Unique. May end with `@` and the destination's revision when the move began. */
   id: z.string(),
   group: z.int(),
   /** The destination's deployment name. */

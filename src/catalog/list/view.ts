@@ -162,14 +162,15 @@ export class Entries {
       this.fateOf(group) === undefined;
   }
 
-  /** Returns the entries of the unclaimed groups. */
-  unclaimed(): (CatalogEntry & { readonly stage: "unclaimed" })[] {
+  /** Returns the entries of the unclaimed groups: all, or those of one name. */
+  unclaimed(owner?: string): (CatalogEntry & { stage: "unclaimed" })[] {
     const found = [];
     for (const name of this.names(NUMBER_PREFIX)) {
       if (!name.startsWith(NUMBER_PREFIX)) break;
       found.push(this.all.get(name));
     }
-    return found.filter((entry) => entry?.stage === "unclaimed");
+    return found.filter((entry) => entry?.stage === "unclaimed")
+      .filter((entry) => entry.owner === (owner ?? entry.owner));
   }
 
   /** Returns the first term of the latest restored group of a name, or 0. */

@@ -25,7 +25,11 @@ import { formatBytes } from "../../util/format_bytes.ts";
 import { nameOption, phrase, phraseError } from "../../util/phrase.ts";
 import { noop } from "../../util/tasks.ts";
 import { SILENT_MS } from "../reconcile/bootstrap.ts";
-import { isReplacing, type Restore } from "../decisions/restores.ts";
+import {
+  findHidden,
+  isReplacing,
+  type Restore,
+} from "../decisions/restores.ts";
 import { DRAFT_PREFIX, draftOf, groupOf, isDraft } from "../list/entries.ts";
 import { holdsCatalog } from "../list/view.ts";
 import { readNamedGroup } from "./group_backup.ts";
@@ -98,10 +102,15 @@ export class DraftBuilder {
     const replace = isReplacing(this.#request);
     const machine = this.#groups.options.newMachine(name, group);
     const { quota } = internalsOf(machine);
+    const { list } = this.#groups;
     await readNamedGroup(
       backup,
       { action, from, name, replace },
-      (reader) => this.#store(reader, { hasQuota: quota !== undefined }),
+      (reader) => {
+        const hidden = findHidden(list, this.#request, reader.manifest.group);
+        if (hidden) throw new RaftError("groupExists", hidden);
+        return this.#store(reader, { hasQuota: quota !== undefined });
+      },
     );
     await this.#groups.startMember({ group, name }, machine);
     // A cluster's backup without any named groups looks like the backup of a

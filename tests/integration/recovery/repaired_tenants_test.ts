@@ -12,6 +12,10 @@ import { join } from "node:path";
 import { describe, it } from "node:test";
 import { isRaftError, RaftError } from "@balsa/raft";
 import { WalStorage } from "@balsa/raft/storage/wal";
+import {
+  runMover,
+  type RunStep,
+} from "../../../src/admin/client/move/mover.ts";
 import { findCatalog } from "../../../src/catalog/host_catalog.ts";
 import { forceNewCluster } from "../../../src/recovery/force/force_new_cluster.ts";
 import { planRepair, repair } from "../../../src/recovery/repair/repair.ts";
@@ -315,4 +319,74 @@ describe("A repair of a catalog's host", () => {
       }, 9);
     }
   });
+});
+
+/** Moves "acme". Unless `finishes`, the mover dies once the group has arrived. */
+function move(
+  from: TestHost,
+  to: TestHost,
+  { cancel = false, finishes = true, force = false } = {},
+): Promise<string> {
+  const movesOf = ({ host }: TestHost) => present(findCatalog(host)).moves;
+  const stepsOf = (host: TestHost): RunStep => (step, input) =>
+    step === "finish" && !finishes
+      ? Promise.reject(new Error("killed"))
+      : movesOf(host)[step]("acme", input as never) as never;
+  return runMover({
+    ...{ name: "acme", id: "move", urls: "URL", cancel, force, lost: [] },
+    source: stepsOf(from),
+    destination: stepsOf(to),
+    findResponder: () => Promise.resolve(undefined),
+    async copy(plan) {
+      const backup = await present(from.catalog.get("acme")).backup();
+      await movesOf(to).receive("acme", plan, { backup: backup.chunks() });
+    },
+    progress() {},
+    sleep: () => sleep(10),
+  });
+}
+
+describe("A move whose arrival is lost in a repair", () => {
+  for (const keeps of [true, false]) {
+    it(`stops, and lets the operator ${keeps ? "keep" : "discard"} the unclaimed copy`, () =>
+      withHost(onDisk(temporaryDirectory()), async (source) => {
+        const directory = temporaryDirectory();
+        await put(await source.catalog.create("acme"), "old");
+        let group = 0;
+        await withHost(onDisk(directory, "west"), async (west) => {
+          await put(west.catalog.member, "padding");
+          await assertRejects(() => move(source, west, { finishes: false }));
+          const arrived = present(await west.catalog.open("acme"));
+          await put(arrived, "new");
+          ({ group } = arrived);
+        });
+        erase(directory, "padding");
+        await repair(directory);
+        await withHost(onDisk(directory, "west"), async (west) => {
+          const { catalog, host } = west;
+          const stops = async (reason: string) => {
+            for (const cancel of [false, true]) {
+              const run = () => move(source, west, { cancel });
+              await assertRejects(run, RaftError, reason);
+            }
+          };
+          await stops(`kept it as number:${group}`);
+          const restore = async (from: unknown) =>
+            catalog.create("acme", {
+              backup: await (from as KvGroup).backup(),
+            });
+          const stale = () => restore(source.catalog.get("acme"));
+          await assertRejects(stale, RaftError, `kept it as number:${group}`);
+          if (keeps) await restore(host.member(group));
+          await catalog.delete(`number:${group}`);
+          await stops("cannot confirm whether it has arrived");
+          await move(source, west, { cancel: !keeps, force: true });
+          // The repair must not hinder a move that begins after it.
+          if (!keeps) await move(source, west);
+          const member = await catalog.open("acme");
+          assertEquals(await has(member, "old"), true);
+          assertEquals(await has(member, "new"), keeps);
+        });
+      }));
+  }
 });

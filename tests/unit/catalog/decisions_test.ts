@@ -232,6 +232,28 @@ describe("a move", () => {
     assertEquals(labels, ["done", "done", "groupExists"]);
   });
 
+  it("stops for an unclaimed copy of its own name, in either cluster", () => {
+    const labels = ["a", "b"].map((owner) => {
+      const free = new ListModel();
+      const { model: active, plan } = listWith("active");
+      const { model: moving } = listWith("moving");
+      for (const model of [free, active, moving]) {
+        model.apply(rescue(DRAFT, owner, undefined));
+      }
+      return [
+        labelOf(decideAdmission(free, "a")),
+        describeArrival(free.list, "a", plan, WEST).verdict,
+        labelOf(decideBegin(active, "a", plan)),
+        trace(moving.perform(decideCancel, "a", plan)),
+        findRevival(moving.list, moving.entry("a"))?.id,
+      ];
+    });
+    assertEquals(labels, [
+      ["groupExists", "unknown", "conflict", "commit conflict", undefined],
+      ["done", "awaited", "commit", "commit done", "m"],
+    ]);
+  });
+
   it("keeps the plan that was recorded first", () => {
     const { model, plan } = listWith("moving");
     assertEquals(decideBegin(model, "a", { ...plan, id: "other" }), {

@@ -118,10 +118,10 @@ interface Choices {
 
 function advise(
   orders: Orders,
-  { deployment, movedTo }: StepOutput<"decide">,
+  { deployment, movedTo, unclaimed }: StepOutput<"decide">,
   { absent, mayCancel, mayFinish, rivals }: Choices,
 ): string[] {
-  const advice = [];
+  const advice = unclaimed === undefined ? [] : [unclaimed];
   if (movedTo !== undefined) {
     advice.push(
       `"${deployment}" has begun or finished a move of this name to "${movedTo}". If that move is unfinished, end it first. If "${movedTo}" is this source before a recovery, the source may have the only copy`,

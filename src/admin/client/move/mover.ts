@@ -36,7 +36,7 @@ export type RunStep = <S extends MoveStep>(
 ) => Promise<StepOutput<S>>;
 
 export interface MoverOptions extends Orders {
-  /** The id of the plan, if this mover begins one. */
+  /** Identifies the plan, if this mover begins one. */
   readonly id: string;
   readonly source: RunStep;
   readonly destination: RunStep;
@@ -108,7 +108,7 @@ class Mover {
     }
     if (state && cancel) return deployment;
     const there = await destination("describe", null);
-    const { clusterId, deployment: to } = there;
+    const { clusterId, deployment: to, revision } = there;
     if (state === undefined) {
       if (to === movedTo && there.state && !there.plan && !cancel) return to;
       const sequel = there.plan
@@ -128,7 +128,9 @@ class Mover {
       );
     }
     await destination("admit", state);
-    return { id, group: state.group, to, clusterId };
+    // A new field in the plan would stop the hosts of earlier releases.
+    const planId = revision === undefined ? id : `${id}@${revision}`;
+    return { id: planId, group: state.group, to, clusterId };
   }
 
   #begin(plan: MovePlan): Promise<MovePlan> {
@@ -171,7 +173,8 @@ class Mover {
     const { copy, destination, id, progress, sleep, source } = this.#options;
     // Preempt only once, so that two slow movers cannot take turns forever. If it
     // fails, a dead mover's upload times out instead.
-    if (plan.id !== id) await destination("preempt", plan).catch(noop);
+    const isOwn = plan.id.split("@")[0] === id;
+    if (!isOwn) await destination("preempt", plan).catch(noop);
     while ((await this.#ask("inspect", plan)).verdict === "awaited") {
       progress("fencing the group");
       await this.#retry(source, "fence", plan);

@@ -20,6 +20,24 @@ const BUGS: readonly Bug[] = [
     }],
   },
   {
+    id: "repaired-destination-decides-again",
+    what: "a move arrives again after a repair has lost its first arrival",
+    patches: [{
+      find:
+        `!list.predatesRecovery({ revision }) && list.unclaimed(name).length === 0;`,
+      replace: `revision >= 0;`,
+    }],
+  },
+  {
+    id: "revival-ignores-unclaimed-data",
+    what: "a canceled move serves its old copy again beside a newer one",
+    tests: [DECISIONS_TEST],
+    patches: [{
+      find: `list.unclaimed(entry.name).length === 0 ? entry.move : undefined;`,
+      replace: `entry.move;`,
+    }],
+  },
+  {
     id: "move-cancels-without-refusal",
     what: "the source serves again while the destination may still accept",
     tests: [MOVE_TEST],
@@ -88,8 +106,7 @@ const BUGS: readonly Bug[] = [
       "the wrong cluster refuses a plan, so the source serves a second copy",
     tests: [MOVE_TEST],
     patches: [{
-      find:
-        `plan.to === cluster.deployment && plan.clusterId === cluster.clusterId`,
+      find: `to === cluster.deployment && clusterId === cluster.clusterId`,
       replace: `true`,
     }],
   },

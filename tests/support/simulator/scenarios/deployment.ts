@@ -221,8 +221,9 @@ export class Server {
   host: LocalHost | undefined;
   /** If true, the server does not start again. */
   isRetired = false;
-  /** The `deployment` option of its hosts. */
   cluster = "simulation";
+  /** The `deployment` option of its hosts, if that differs from `cluster`. */
+  deploymentName: string | undefined;
   readonly #deployment: Deployment;
   readonly #random: SimRandom;
   #generation = 0;
@@ -334,7 +335,7 @@ export class Server {
     transport.start = (own, handler) => start(own, this.#replaying(handler));
     const host = await LocalHost.start(
       parseHostOptions({
-        deployment: this.cluster,
+        deployment: this.deploymentName ?? this.cluster,
         address: this.address,
         storage: this.disk.open(process),
         transport,

@@ -55,6 +55,8 @@ export interface ClusterProgram {
 
 export interface ClusterOptions {
   readonly name: string;
+  /** Set if a repair keeps the deployment name of an earlier cluster. */
+  readonly deploymentName?: string | undefined;
   readonly size: number;
   readonly program: ClusterProgram;
   readonly mayHaveWitness: boolean;
@@ -67,6 +69,7 @@ export class ClusterLost extends Error {}
 
 export class Cluster {
   readonly name: string;
+  readonly deploymentName: string;
   readonly servers: Server[] = [];
   readonly checks = new NameChecks();
   /** True once a recovery has replaced this cluster. */
@@ -95,6 +98,7 @@ export class Cluster {
   constructor(deployment: Deployment, options: ClusterOptions) {
     const { firstId, mayHaveWitness, name, size } = this.#options = options;
     this.name = name;
+    this.deploymentName = options.deploymentName ?? name;
     this.#deployment = deployment;
     this.#random = deployment.random.fork(`operator of ${name}`);
     this.#isAutomatic = !mayHaveWitness && this.#random.chance(0.6);
@@ -311,6 +315,7 @@ export class Cluster {
   #addServer(): Server {
     const server = this.#deployment.addServer();
     server.cluster = this.name;
+    server.deploymentName = this.deploymentName;
     this.servers.push(server);
     this.#newId(server);
     return server;

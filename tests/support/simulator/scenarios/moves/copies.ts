@@ -286,7 +286,10 @@ export class Copies {
     const move = [...this.#moves.values()]
       .find(({ plan }) => list.arrivalOf(plan) === group);
     if (move !== undefined) {
-      if (move.arrived !== undefined) return;
+      if (move.arrived?.group === group) return;
+      if (move.arrived !== undefined) {
+        fail("acknowledgedDurable", `${label} repeats ${move.arrived.label}`);
+      }
       move.arrived = copy;
       if (move.source?.successors.length && !move.isForced) {
         fail("catalog", `${label} is a second copy of ${move.source.label}`);
@@ -299,7 +302,10 @@ export class Copies {
     const isRevived = last && this.#leaving.has(last.group) &&
       list.fateOf(last.group) === "replaced" && !this.#permits.has(name) &&
       last.successors.length === 0;
-    if (isRevived) last.continueIn(copy);
+    if (!isRevived) return;
+    last.continueIn(copy);
+    if (list.unclaimed(name).length === 0) return;
+    fail("acknowledgedDurable", `${label} is revived beside an unclaimed copy`);
   }
 
   /** Called when a host deletes the data of a group. */

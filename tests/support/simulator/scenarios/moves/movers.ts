@@ -101,7 +101,9 @@ export class Movers {
       await this.#world.deployment.sleep(1);
       const entry = from.cluster.entries.all.get(this.#name);
       if (entry?.stage !== "active" || !entry.move) break;
-      if (entry.isCanceled && !waits) break;
+      // The hosts revive the group once the operator has deleted the other copy.
+      const isBlocked = from.cluster.entries.unclaimed(this.#name).length > 0;
+      if (entry.isCanceled && (isBlocked || !waits)) break;
       const startedAt = this.#world.deployment.time.now;
       const result = await this.#run({
         from,
@@ -129,8 +131,10 @@ export class Movers {
 
   /** Returns the commands in a message, unless they call a running cluster lost. */
   #readAdvice(message: string): Partial<Command>[] {
-    const gone = this.#world.sites.flatMap(({ lost }) => lost)
-      .map(({ name }) => name);
+    const gone = this.#world.sites.flatMap(({ cluster, lost }) =>
+      lost.map(({ deploymentName }) => deploymentName)
+        .filter((name) => name !== cluster.deploymentName)
+    );
     // For a destination that is silent, the runbook has the command.
     const commands = message.replace(
       /Only if "(.+)" is shut down for good, see docs/,
@@ -175,6 +179,8 @@ export class Movers {
       } else if (step !== "admit" && step !== "describe") {
         move = present(moves.get(plan.id));
       }
+      const isDecided = step === "decide" && move?.arrived !== undefined;
+      if (isDecided && await to.onArrival()) callsLeft = 0;
       const isEnd = step === "finish" || step === "cancel";
       if (isEnd && from === to) violate("A cluster was its own destination");
       if (isEnd && isInDoubt) {

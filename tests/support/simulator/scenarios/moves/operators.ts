@@ -91,6 +91,15 @@ export class Operators {
       if (deployment.isCalm || !this.#random.chance(0.1)) return;
       deployment.spawnUser(() => this.#recover(["truncate"]).catch(ignoreLoss));
     };
+    // A log that ends just before an arrival leaves its group unclaimed.
+    this.#site.onArrival = async () => {
+      const { deployment } = this.#world;
+      const isDrawn = this.#world.has("truncate") && this.#random.chance(0.5);
+      if (deployment.isCalm || !isDrawn) return false;
+      await this.#world.pause(this.#random, 1_000);
+      deployment.spawnUser(() => this.#recover(["truncate"]).catch(ignoreLoss));
+      return true;
+    };
   }
 
   #repeat(

@@ -108,18 +108,22 @@ export class Recovery {
     await this.#resume(next, new Map(keys), copies);
   }
 
-  /** Returns false if the tool has refused, and the old cluster has restarted. */
+  /**
+   * Returns false if the tool has refused, and the old cluster has restarted. An
+   * only host with a truncated log keeps its deployment name, as after `repair`.
+   */
   async force({ isTruncated }: { isTruncated: boolean }): Promise<boolean> {
     const [site, random] = [this.#site, this.#random];
     const running = site.servers;
     const survivors = random.shuffle(running).slice(0, random.pick([1, 1, 2]));
-    const next = this.#loseCluster(1);
+    const deployment = site.cluster.deploymentName;
+    const isRepair = isTruncated && running.length === 1;
+    const next = this.#loseCluster(1, isRepair ? deployment : undefined);
     const target = present(next.servers[0]);
     const cuts = new Map<GroupId, number>();
     const isCut = (group: GroupId) =>
       isTruncated &&
       (group === CATALOG_GROUP || isIssued(group) && random.chance(0.1));
-    const deployment = site.cluster.name;
     const plan = {
       deployment: next.name,
       id: 100 * this.#attempts,
@@ -146,7 +150,8 @@ export class Recovery {
         for (const source of sources) {
           await this.#readSurvived(source, survived);
         }
-        await forceFrom(sources, present(storage), plan, this.#clock());
+        const to = { storage: present(storage), name: next.deploymentName };
+        await forceFrom(sources, to, plan, this.#clock());
       });
     } catch (error) {
       if (!(error instanceof ToolError)) throw error;
@@ -167,13 +172,14 @@ export class Recovery {
     return (write) => write(now + 3_600_000 * this.#attempts + delayMs);
   }
 
-  #loseCluster(size: number): Cluster {
+  #loseCluster(size: number, deploymentName?: string): Cluster {
     const site = this.#site;
     this.isOffline = true;
     this.#fenced.clear();
     retire(site.servers);
     const name = `${site.name}-${++this.#attempts}`;
-    const next = site.newCluster({ name, size, firstId: 100 * this.#attempts });
+    const firstId = 100 * this.#attempts;
+    const next = site.newCluster({ name, deploymentName, size, firstId });
     retire(next.servers);
     return next;
   }
@@ -328,22 +334,22 @@ async function retryTool(
   }
 }
 
-/** The public function takes the other survivors only as paths. */
+/** The public function takes the other survivors only as paths, and no old name. */
 async function forceFrom(
   [first, ...others]: readonly Source[],
-  storage: Storage,
+  { name, storage }: { name: string; storage: Storage },
   plan: { deployment: string; id: number; address: string },
   clock: RecoveryClock,
 ): Promise<void> {
   const { opened, owner, storage: old } = present(first);
-  if (others.length === 0) {
+  if (others.length === 0 && name === plan.deployment) {
     const from = {
       ...owner,
       storage: { ...old, open: () => Promise.resolve(opened) },
     };
     return void await forceWithClock({ ...plan, from, storage }, clock);
   }
-  await withTarget(storage, plan.deployment, async (target) => {
+  await withTarget(storage, name, async (target) => {
     const planned = await planFor(present(first), others, plan);
     const writeGroups = createGroupWriter(
       [present(first), ...others],

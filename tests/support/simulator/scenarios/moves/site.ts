@@ -119,6 +119,8 @@ export class Site implements ClusterProgram {
   readonly waiting = new Map<Expectation, string>();
   /** Called when a mover has fenced one of its groups. */
   onFence = (): void => {};
+  /** Called before a mover ends a move to this site. Returns true if it dies. */
+  onArrival = (): Promise<boolean> => Promise.resolve(false);
   readonly #world: World;
   readonly #random: SimRandom;
   readonly #releases = new WeakMap<object, Release & { since: number }>();
@@ -147,7 +149,10 @@ export class Site implements ClusterProgram {
   }
 
   newCluster(
-    options: Pick<ClusterOptions, "firstId" | "name" | "size">,
+    options: Pick<
+      ClusterOptions,
+      "deploymentName" | "firstId" | "name" | "size"
+    >,
   ): Cluster {
     const mayHaveWitness = this.#world.has("witness");
     return new Cluster(this.#world.deployment, {
