@@ -94,10 +94,15 @@ const OPTIONS = z.strictObject(
     // `TlsSource` checks the credentials, and never shows the key in a message.
     tls: z.optional(z.custom<TlsOptions["tls"]>()),
     memberNames: MEMBER_NAMES,
-    // Hono would read `*` and `:` as a pattern.
+    // Hono would read `*` and `:` as a pattern, and sees only normalized paths.
     path: z._default(
       z.string().check(
-        z.regex(/^\/[^?#\s*:]*$/, { error: "an absolute path" }),
+        z.refine(
+          (path) =>
+            !/[*:%]/.test(path) &&
+            URL.parse(`http://a${path}`)?.pathname === path,
+          "an absolute path that needs no escaping",
+        ),
       ),
       DEFAULT_PATH,
     ),

@@ -4,17 +4,13 @@
  *
  * @module
  */
-import {
-  describeBadAddress,
-  type HostPort,
-  parseHostPort,
-} from "../../src/codec/kinds/address.ts";
+import { type HostPort, parseAddress } from "../../src/codec/kinds/address.ts";
 import type { CredentialStatus } from "../../src/contracts/transport.ts";
 import { isUtf8Text } from "../../src/util/utf8_text.ts";
 import { hasWildcardHost } from "../../src/util/websocket_url.ts";
 import { brandClass } from "../../src/util/brand.ts";
 
-export type { HostPort };
+export { type HostPort, parseAddress };
 
 /** The host and port to dial. */
 export interface DialTarget extends HostPort {
@@ -198,19 +194,6 @@ export const WRONG_PORT =
 /** One of the hosts refuses the connection. The message is only the reason. */
 export class HandshakeError extends Error {
   override readonly name = "HandshakeError";
-}
-
-/**
- * Parses `host:port`. An IPv6 address must be in brackets.
- *
- * @throws {RangeError} If the address has another form.
- */
-export function parseAddress(address: string): HostPort {
-  const parsed = parseHostPort(address);
-  if (parsed !== undefined) return parsed;
-  throw new RangeError(
-    `Cannot parse an address: it ${describeBadAddress(address)}`,
-  );
 }
 
 /**

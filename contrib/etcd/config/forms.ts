@@ -10,7 +10,9 @@ import {
   ADDRESS,
   formatHostPort,
   hasWildcardHost,
+  HOST_NAMES,
   isWebSocketUrl,
+  MEMBER_NAMES,
   parseHostPort,
   parseTime,
   PATH,
@@ -134,19 +136,13 @@ export const name = form(z.string().regex(/^[\x21-\x7e]{1,200}$/), {
 });
 
 /** Host names as in the `Host` header, but without a port. */
-export const hostNames = form(list(z.string().regex(/^[\w.-]+$/)), {
+export const hostNames = form(list(z.string()).readonly().pipe(HOST_NAMES), {
   value: "NAME,…",
   expected: "NAME,NAME",
 });
 
 export const memberNames = form(
-  list(
-    z.union([
-      z.ipv6(),
-      z.string().regex(/^\[[\da-f.]*:[\da-f:.]+\]$/i),
-      z.string().regex(/^(\*\.)?[\w-][\w.-]*$/),
-    ]),
-  ),
+  list(z.string()).readonly().pipe(MEMBER_NAMES.def.innerType),
   {
     value: "NAME,…",
     expected: "host names, IP addresses or *.DOMAIN, without ports",

@@ -79,13 +79,7 @@ export async function isUnreachable(
 }
 
 async function isLoopback(address: string): Promise<boolean> {
-  const host = parseHostPort(address)?.host;
   // A URL does not say where its member listens.
-  if (host === undefined) return false;
-  try {
-    const { address: ip } = await lookup(host);
-    return ip === "::1" || ip.startsWith("127.");
-  } catch {
-    return false;
-  }
+  return parseHostPort(address) !== undefined &&
+    !await isExposed(address, lookup);
 }

@@ -42,6 +42,15 @@ export function parseHostPort(text: string): HostPort | undefined {
   return isValid ? { host, port: Number(port) } : undefined;
 }
 
+/** Like {@linkcode parseHostPort}, but throws a `RangeError` for other text. */
+export function parseAddress(text: string): HostPort {
+  const parsed = parseHostPort(text);
+  if (parsed !== undefined) return parsed;
+  throw new RangeError(
+    `Cannot parse an address: it ${describeBadAddress(text)}`,
+  );
+}
+
 /** Returns true for a `host:port` or a WebSocket URL that peers can dial. */
 export function isPeerAddress(text: string): boolean {
   // A URL cannot have the zone of an IPv6 address.
@@ -93,9 +102,6 @@ export function parseListenAddress(
     const isTls = protocol === "https:" || protocol === "wss:";
     text = `${hostname}:${port || (isTls ? 443 : 80)}`;
   }
-  const parsed = parseHostPort(text);
-  if (parsed !== undefined) return { hostname: parsed.host, port: parsed.port };
-  throw new RangeError(
-    `Cannot parse an address: it ${describeBadAddress(text)}`,
-  );
+  const { host, port } = parseAddress(text);
+  return { hostname: host, port };
 }

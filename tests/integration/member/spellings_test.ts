@@ -9,6 +9,7 @@ import { KvMachine } from "@balsa/raft/machines/kv";
 import { startMember } from "@balsa/raft/member";
 import { verifyBackup } from "@balsa/raft/recovery";
 import { startTestCluster } from "@balsa/raft/testing";
+import { HttpTransport } from "@balsa/raft/transports/http";
 import { quote } from "../../../examples/kv/launch.ts";
 import { MemoryStorage } from "../../../storage/memory.ts";
 import { MemoryNetwork } from "../../../transports/memory.ts";
@@ -144,6 +145,27 @@ describe("The address of a new member", () => {
       await assertRejects(() => add(9, address), RangeError);
       await assertRejects(() => member.admit({ address }), RangeError);
     }
+  });
+});
+
+describe("The path of the HTTP transport", () => {
+  it("reaches the route, or is refused at once", async () => {
+    const piece = fc.constantFrom(..."//ab.-@ä\\{ ?", "..", "%20");
+    const outcomes = new Set<string>();
+    for (
+      const rest of await samples(fc.string({ unit: piece, maxLength: 4 }), 60)
+    ) {
+      const path = `/${rest}`;
+      try {
+        const transport = new HttpTransport({ insecure: true, path });
+        outcomes.add(
+          `${(await transport.fetch(new Request(`http://a${path}`))).status}`,
+        );
+      } catch (error) {
+        outcomes.add((error as Error).name);
+      }
+    }
+    assertEquals(outcomes, new Set(["405", "RangeError"]));
   });
 });
 

@@ -8,7 +8,7 @@ import { defineMachine, Table } from "@balsa/raft";
 import { adminApp, limitBodies } from "@balsa/raft/admin";
 import { rpcApp } from "@balsa/raft/rpc";
 import { startTestCluster } from "@balsa/raft/testing";
-import { findChangedNumber } from "../../../src/codec/json_numbers.ts";
+import { findJsonLoss } from "../../../src/codec/kinds/json.ts";
 import { balsa, withServer } from "../../support/cli/run.ts";
 import { scaled } from "../../support/effort.ts";
 
@@ -29,7 +29,7 @@ const surround = fc.tuple(
   )
 );
 
-describe("findChangedNumber", () => {
+describe("findJsonLoss", () => {
   it("finds an integer unless it stays equal or is written back the same", async () => {
     const integers = fc.integer({ min: 50, max: 80 }).chain((bits) =>
       fc.bigInt(-(2n ** BigInt(bits)), 2n ** BigInt(bits))
@@ -39,7 +39,7 @@ describe("findChangedNumber", () => {
         const read = JSON.parse(`${integer}`);
         const isKept = BigInt(read) === integer ||
           JSON.stringify(read) === `${integer}`;
-        const change = findChangedNumber(wrap(`${integer}`));
+        const change = findJsonLoss(wrap(`${integer}`));
         assert.equal(change === undefined, isKept);
       }),
       RUNS,
@@ -48,7 +48,7 @@ describe("findChangedNumber", () => {
 
   it("finds a number that would become infinite", () => {
     for (const text of ["1e400", "-1.5E+309", "9".repeat(1e6)]) {
-      const change = findChangedNumber(`[${text}]`) ?? "";
+      const change = findJsonLoss(`[${text}]`) ?? "";
       assert.match(change, /^the number .{1,41} would become -?Infinity/);
     }
   });
@@ -65,10 +65,10 @@ describe("findChangedNumber", () => {
     );
     await fc.assert(
       fc.property(texts, surround, (text, wrap) => {
-        assert.equal(findChangedNumber(wrap(text)), undefined);
+        assert.equal(findJsonLoss(wrap(text)), undefined);
         // The second number makes it scan the whole text.
         const json = `[${wrap(text)},${2 ** 53}]`;
-        assert.equal(findChangedNumber(json), undefined);
+        assert.equal(findJsonLoss(json), undefined);
       }),
       RUNS,
     );

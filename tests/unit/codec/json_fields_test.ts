@@ -2,7 +2,7 @@
 import { it } from "node:test";
 import { assertEquals } from "@std/assert";
 import * as fc from "fast-check";
-import { findRepeatedField } from "../../../src/codec/json_fields.ts";
+import { findJsonLoss } from "../../../src/codec/kinds/json.ts";
 
 const text = fc.string({ unit: fc.constantFrom(...'a"\\{}:,'), maxLength: 2 });
 const json = fc.jsonValue({ stringUnit: text, maxDepth: 3 })
@@ -14,9 +14,9 @@ it("A field counts as repeated only within one object", () =>
       const key = JSON.stringify(name);
       const field = `${key} : ${value}`;
       const once = `[{${key}:{${field}}},{${field}}]`;
-      assertEquals(findRepeatedField(once), undefined);
+      assertEquals(findJsonLoss(once), undefined);
       assertEquals(
-        findRepeatedField(`[{${key}:${once},${field}}]`),
+        findJsonLoss(`[{${key}:${once},${field}}]`),
         `the field ${key} is repeated`,
       );
     }),
@@ -25,9 +25,9 @@ it("A field counts as repeated only within one object", () =>
 
 it("A field counts as repeated however it is escaped", () => {
   assertEquals(
-    findRepeatedField('{"a":1,"\\u0061":2}'),
+    findJsonLoss('{"a":1,"\\u0061":2}'),
     'the field "\\u0061" is repeated',
   );
-  assertEquals(findRepeatedField('{"a":1,"\\\\u0061":2}'), undefined);
-  assertEquals(findRepeatedField('{"\\x":1,"\\y":2}'), undefined);
+  assertEquals(findJsonLoss('{"a":1,"\\\\u0061":2}'), undefined);
+  assertEquals(findJsonLoss('{"\\x":1,"\\y":2}'), undefined);
 });

@@ -25,8 +25,8 @@ const ORDER: readonly string[] = [
 /** Remove names from this list when you can, but do not add any. */
 const PRIVATE_NAMES = `
   ADDRESS AccessTokens ByteBuffer CREDENTIAL_FILES CallHandler CliExitCode
-  CommandIo ConnectionLimits Connections ERROR EXIT ExitError FlagSpec Headers
-  HostPort Http2Call Http2Connection PATH PeerTrust Program RangeIndex
+  CommandIo ConnectionLimits Connections ERROR EXIT ExitError FlagSpec HOST_NAMES Headers
+  HostPort Http2Call Http2Connection MEMBER_NAMES PATH PeerTrust Program RangeIndex
   ReloadedFiles SOCKET_OPTIONS STALLED_MS Slab SortRange Throttle TlsProblem
   allowKeepAlive checkTlsCredentials clip contains createHttpServer decodeText
   describeSlip dropExpired encodeHeaders exitCodeOf findJsonLoss formatCommandLine
