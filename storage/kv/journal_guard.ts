@@ -68,7 +68,7 @@ export function requireJournal(path: string, driver?: Driver): void {
   // A writable connection would merge that journal, and a read-only one would
   // leave a journal where there was none.
   const database = driver?.(path) ??
-    connect<SqliteDatabase>(file, fs.existsSync(`${file}-wal`));
+    connect(file, fs.existsSync(`${file}-wal`));
   try {
     requireSameFile(path, database);
     const visible = readOne(database, "PRAGMA user_version", "user_version");

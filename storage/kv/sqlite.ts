@@ -1,6 +1,5 @@
 /**
- * A storage engine backed by SQLite: `node:sqlite` on Deno and Node,
- * `bun:sqlite` on Bun, or a custom driver.
+ * A storage engine backed by SQLite: `node:sqlite`, or a custom driver.
  *
  * The database is in WAL mode with `synchronous=FULL`: a commit that has
  * resolved survives a power loss. A lock beside the file keeps other members
@@ -67,7 +66,7 @@ export interface SqliteKvOptions {
    * Opens a database with another driver, for example `better-sqlite3`: `(path)
    * => new Database(path)`. Each call must return a new connection to `path`.
    *
-   * @default {`bun:sqlite` or `node:sqlite`}
+   * @default {`node:sqlite`}
    */
   readonly driver?: ((path: string) => SqliteDatabase) | undefined;
 }

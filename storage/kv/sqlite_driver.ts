@@ -79,22 +79,13 @@ export function commitOrRollBack(
  * @throws {RaftError} `unsupported` if the runtime has no SQLite.
  */
 export function runtimeDriver(): (path: string) => SqliteDatabase {
-  for (const [module, name] of DRIVERS) {
-    const found = readField(builtinModule(module), name);
-    if (typeof found === "function") {
-      return (path) => Reflect.construct(found, [path]);
-    }
-  }
+  const sqlite = builtinModule<typeof import("node:sqlite")>("node:sqlite");
+  if (sqlite !== undefined) return (path) => new sqlite.DatabaseSync(path);
   throw new RaftError(
     "unsupported",
     "Cannot open a database: this runtime has no SQLite; pass a driver",
   );
 }
-
-const DRIVERS = [
-  ["bun:sqlite", "Database"],
-  ["node:sqlite", "DatabaseSync"],
-] as const;
 
 /**
  * Runs `action` and converts the errors of all drivers to the same

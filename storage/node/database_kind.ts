@@ -11,6 +11,7 @@
 import fs from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
+import type { DatabaseSync } from "node:sqlite";
 import type { WalFileSystem } from "./file_system.ts";
 
 /** The engines that keep their rows in one file, as `balsa restore` names them. */
@@ -22,12 +23,6 @@ const TABLES: readonly (readonly [DatabaseKind, string])[] = [
   ["deno-kv", "migration_state"],
 ];
 const MIN_PAGE_BYTES = 512;
-
-/** The part of `node:sqlite` and `bun:sqlite` that reads a schema. */
-interface SchemaReader {
-  prepare(sql: string): { all(): { name: string }[]; finalize?(): void };
-  close(): void;
-}
 
 /**
  * Returns the engine that a file belongs to, or `undefined` if it belongs to
@@ -94,12 +89,10 @@ export function listTables(path: string): string[] {
     const hasJournal = ["-wal", "-journal"].some((suffix) =>
       fs.existsSync(fs.realpathSync(path) + suffix)
     );
-    const database = connect<SchemaReader>(path, hasJournal);
+    const database = connect(path, hasJournal);
     try {
-      const statement = database.prepare("SELECT name FROM sqlite_schema");
-      const names = statement.all().map(({ name }) => name);
-      statement.finalize?.();
-      return names;
+      return database.prepare("SELECT name FROM sqlite_schema").all()
+        .map(({ name }) => `${name}`);
     } finally {
       database.close();
     }
@@ -109,15 +102,9 @@ export function listTables(path: string): string[] {
 }
 
 /** Opens an existing database with the SQLite of the runtime. */
-export function connect<Connection>(
-  path: string,
-  readOnly: boolean,
-): Connection {
-  const [module, name, options] = "Bun" in globalThis
-    ? ["bun:sqlite", "Database", { readonly: readOnly, readwrite: !readOnly }]
-    : ["node:sqlite", "DatabaseSync", { readOnly }];
-  const driver = Reflect.get(process.getBuiltinModule(module) ?? {}, name);
-  return Reflect.construct(driver, [path, options]);
+export function connect(path: string, readOnly: boolean): DatabaseSync {
+  const sqlite = process.getBuiltinModule("node:sqlite");
+  return new sqlite.DatabaseSync(path, { readOnly });
 }
 
 /** Returns 0 if the path is missing or is not a file. */
