@@ -328,7 +328,7 @@ function checkLength(bytes: number, maxBytes: number): void {
   }
 }
 
-/** `Deno.serve` reports an HTTP/2 stream that is reset as the end of its body. */
+/** `Deno.serve` takes a reset with HTTP/2's NO_ERROR for the end of the body. */
 function checkComplete(bytes: number, declared: number): void {
   if (bytes < declared) throw refusal("timeout", "it is cut short");
 }

@@ -9,7 +9,6 @@ import {
   type BackupManifest,
 } from "../../codec/backup_format.ts";
 import { setChunks } from "../../codec/backup_set.ts";
-import { joinBytes } from "../../util/bytes.ts";
 import type { Clock } from "../../util/clock.ts";
 import { countOf } from "../../util/wording.ts";
 import { paced } from "./chunk_streams.ts";
@@ -44,13 +43,6 @@ export interface GroupBackup {
    */
   release(): void;
 }
-
-/**
- * Minimum size of a chunk, except for the last one. In Bun 1.4, `writeFile`
- * writes a chunk twice if it is smaller than a memory page and more data
- * follows at once.
- */
-const MIN_CHUNK_BYTES = 64 << 10;
 
 /** Where and when a backup is taken. */
 export interface BackupContext {
@@ -90,7 +82,7 @@ export function createBackup(
     isRead = true;
     try {
       const pace = { clock, signal, inBackground: true };
-      yield* coalesced(backupChunks(manifest, paced(source.chunks(), pace)));
+      yield* backupChunks(manifest, paced(source.chunks(), pace));
     } finally {
       release();
     }
@@ -153,27 +145,10 @@ export function combineBackups(given: readonly GroupBackup[]): GroupBackup {
   const release = () => backups.forEach((backup) => backup.release());
   async function* chunks(): AsyncGenerator<Uint8Array, void, undefined> {
     try {
-      yield* coalesced(setChunks(backups));
+      yield* setChunks(backups);
     } finally {
       release();
     }
   }
   return { manifest: first.manifest, chunks, release };
-}
-
-/** Joins small chunks, see {@linkcode MIN_CHUNK_BYTES}. */
-async function* coalesced(
-  chunks: AsyncIterable<Uint8Array>,
-): AsyncGenerator<Uint8Array, void, undefined> {
-  const parts: Uint8Array[] = [];
-  let bytes = 0;
-  for await (const chunk of chunks) {
-    parts.push(chunk);
-    bytes += chunk.length;
-    if (bytes < MIN_CHUNK_BYTES) continue;
-    yield parts.length === 1 ? chunk : joinBytes(parts);
-    parts.length = 0;
-    bytes = 0;
-  }
-  if (bytes > 0) yield joinBytes(parts);
 }

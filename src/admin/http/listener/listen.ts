@@ -151,8 +151,6 @@ export function createHttpServer(
     async (request, bindings) => {
       const { incoming, outgoing } = bindings as HttpBindings;
       const response = await fetch(request, { incoming, outgoing });
-      // On Bun, the adapter sends `Content-Length` only if `Headers` exist.
-      if ("Bun" in globalThis) void response.headers;
       if (incoming.complete) return response;
       outgoing.once("close", () => discard(incoming));
       return lingering(response, incoming);
