@@ -9,7 +9,7 @@
  * @module
  */
 import { addExtension, Decoder } from "cbor-x/decode-no-eval";
-import { toHex, viewOf } from "../util/bytes.ts";
+import { viewOf } from "../util/bytes.ts";
 import { fromCodeUnits } from "../util/utf8_text.ts";
 import {
   LONG_BIGINT_TAG,
@@ -34,7 +34,7 @@ export function createDecoder(options: { copyBuffers: boolean }): Decoder {
 
 /** Decodes a sign byte, followed by the content of a standard bigint. */
 function longBigint(bytes: Uint8Array): bigint {
-  const value = BigInt(`0x0${toHex(bytes.subarray(1))}`);
+  const value = BigInt(`0x0${bytes.subarray(1).toHex()}`);
   return bytes[0] === 0 ? value : -1n - value;
 }
 

@@ -4,7 +4,6 @@
  *
  * @module
  */
-import { fromHex } from "../util/bytes.ts";
 import { isUtf8Text } from "../util/utf8_text.ts";
 import { isInstance, prototypeOf } from "../util/realm.ts";
 
@@ -340,7 +339,7 @@ export class CborWriter {
     } else {
       this.#head(TAG, isNegative ? TAG_OF.negativeBigint : TAG_OF.bigint);
     }
-    this.bytes(fromHex(padded));
+    this.bytes(Uint8Array.fromHex(padded));
   }
 
   #date(value: Date, depth: number): void {

@@ -8,7 +8,6 @@
  *
  * @module
  */
-import { toHex } from "../util/bytes.ts";
 import { sha256 } from "./checksum.ts";
 
 export const HISTORY_ID = /^[\da-f]{16}$/;
@@ -25,5 +24,5 @@ export function deriveHistoryId(
   salt: readonly number[],
 ): string {
   const digest = sha256(new TextEncoder().encode(`${storageId},${salt}`));
-  return toHex(digest.subarray(0, 8));
+  return digest.subarray(0, 8).toHex();
 }

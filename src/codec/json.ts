@@ -9,7 +9,6 @@
  *
  * @module
  */
-import { fromBase64, toBase64 } from "../util/bytes.ts";
 import { isInstance, isPlainObject } from "../util/realm.ts";
 import { MAX_DEPTH, tooDeepError } from "./cbor_writer.ts";
 import { KeyBudget } from "./key_budget.ts";
@@ -66,7 +65,7 @@ function convert(value: unknown, recurse: typeof toJson): unknown {
   if (isInstance(value, Date)) return { $date: value.toISOString() };
   if (isInstance(value, Map)) return { $map: Array.from(value, recurse) };
   if (isInstance(value, Set)) return { $set: Array.from(value, recurse) };
-  if (isInstance(value, Uint8Array)) return { $bytes: toBase64(value) };
+  if (isInstance(value, Uint8Array)) return { $bytes: value.toBase64() };
   if (!isPlainObject(value)) {
     const prototype = Object.getPrototypeOf(value);
     throw new TypeError(
@@ -135,7 +134,7 @@ function parseTag(tag: string, content: unknown, limits: Limits): unknown {
     }
     if (tag === "$number" && NUMBER.test(content)) return Number(content);
     if (tag === "$date") return parseDate(content);
-    if (tag === "$bytes") return fromBase64(content);
+    if (tag === "$bytes") return Uint8Array.fromBase64(content);
   }
   throw new TypeError(`Found a malformed ${tag}`);
 }

@@ -4,7 +4,6 @@
  *
  * @module
  */
-import { Buffer } from "node:buffer";
 import * as z from "zod/mini";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 import { parseWith } from "../codec/parse.ts";
@@ -91,7 +90,7 @@ export class Coordinator {
       this.#wake();
     };
     const unregister = group.host.respond(this.#requestName, async (data) => {
-      const bytes = new Uint8Array(Buffer.from(String(data), "base64"));
+      const bytes = Uint8Array.fromBase64(String(data));
       const request = parseWith(REQUEST, decodeCbor(bytes));
       if (!this.isLeader) return null;
       const version = "turnMs" in request
@@ -144,7 +143,7 @@ export class Coordinator {
     const address = members.find(({ id }) => id === this.#leader)?.address;
     let version = Infinity;
     if (address !== undefined) {
-      const data = Buffer.from(encodeCbor(request)).toString("base64");
+      const data = encodeCbor(request).toBase64();
       this.#group.host.request(address, this.#requestName, data).then(
         (response) => {
           if (typeof response === "number") version = response;

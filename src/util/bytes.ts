@@ -1,9 +1,5 @@
 /**
- * Helpers for bytes: copying, joining, comparison, hexadecimal digits and
- * 64-bit integers.
- *
- * The client uses the functions for hexadecimal digits and Base64, and runs in
- * browsers whose `Uint8Array` has no such methods.
+ * Helpers for bytes: copying, joining, comparison and 64-bit integers.
  *
  * @module
  */
@@ -64,19 +60,6 @@ export function startsWith(bytes: Uint8Array, prefix: Uint8Array): boolean {
   return isSameBytes(bytes.subarray(0, prefix.length), prefix);
 }
 
-export function toHex(bytes: Uint8Array): string {
-  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0"))
-    .join("");
-}
-
-/** Reverses {@linkcode toHex}. The caller must have checked the digits. */
-export function fromHex(digits: string): Uint8Array {
-  return Uint8Array.from(
-    { length: digits.length / 2 },
-    (_, at) => Number.parseInt(digits.slice(2 * at, 2 * at + 2), 16),
-  );
-}
-
 /** Writes a safe integer ≥ 0 in little-endian order. */
 export function setU64(view: DataView, at: number, value: number): void {
   view.setUint32(at, value % TWO_POW_32, true);
@@ -118,25 +101,4 @@ export function getSafeU64Be(view: DataView, at: number): number {
 function requireSafe(value: number): number {
   if (Number.isSafeInteger(value)) return value;
   throw new Error(`Cannot read an integer: ${value} is not a safe integer`);
-}
-
-export function toBase64(bytes: Uint8Array): string {
-  let text = "";
-  // The number of arguments is limited, and spreading them is ten times slower.
-  for (let at = 0; at < bytes.length; at += 8_192) {
-    text += Reflect.apply(
-      String.fromCharCode,
-      null,
-      bytes.subarray(at, at + 8_192),
-    );
-  }
-  return btoa(text);
-}
-
-/** Reverses {@linkcode toBase64}. Throws if the text is not Base64. */
-export function fromBase64(encoded: string): Uint8Array {
-  const text = atob(encoded);
-  const bytes = new Uint8Array(text.length);
-  for (let at = 0; at < text.length; at++) bytes[at] = text.charCodeAt(at);
-  return bytes;
 }

@@ -3,7 +3,6 @@
  *
  * @module
  */
-import { toHex } from "./bytes.ts";
 import { clip, clipStart } from "./clip.ts";
 import { describeFound } from "./describe_value.ts";
 import { isInstance } from "./realm.ts";
@@ -56,7 +55,7 @@ function stringify(value: unknown, { omitsUnset = false } = {}): string {
 /** Converts values that JSON would omit or change. */
 function replaced(value: unknown): unknown {
   if (isInstance(value, Map) || isInstance(value, Set)) return [...value];
-  if (isInstance(value, Uint8Array)) return toHex(value);
+  if (isInstance(value, Uint8Array)) return value.toHex();
   if (typeof value === "bigint") return `${value}n`;
   if (Object.is(value, -0)) return "-0";
   const isLost = value === undefined ||

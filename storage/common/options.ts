@@ -5,7 +5,6 @@
  */
 import * as z from "zod/mini";
 import { wholeNumber } from "../../src/codec/options.ts";
-import { toHex } from "../../src/util/bytes.ts";
 import { uniqueWords } from "../../src/util/random.ts";
 
 /** Maximum total size of the entries that `open` returns across all groups. */
@@ -36,5 +35,5 @@ export const STORAGE_ID: z.ZodMiniOptional<z.ZodMiniString<string>> = z
 
 /** Returns 32 random hexadecimal digits, for example the id of a storage. */
 export function randomId(): string {
-  return toHex(new Uint8Array(uniqueWords(4).buffer));
+  return new Uint8Array(uniqueWords(4).buffer).toHex();
 }

@@ -5,14 +5,13 @@
  */
 import { failed } from "../common/errors.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
-import { toHex } from "../../src/util/bytes.ts";
 import { isInstance } from "../../src/util/realm.ts";
 
 /**
  * Names a row in error messages: the database name and the key in hexadecimal.
  */
 export function nameRow(name: string, key: Uint8Array): string {
-  return `${name}#${toHex(key)}`;
+  return `${name}#${key.toHex()}`;
 }
 
 /** Creates the error for a damaged row. */

@@ -7,13 +7,11 @@ import { randomId } from "../common/options.ts";
 import { crc32 } from "../../src/codec/checksum.ts";
 import { actionError, RaftError } from "../../src/contracts/errors.ts";
 import {
-  fromHex,
   getSafeU64,
   isSameBytes,
   joinBytes,
   setU64,
   startsWith,
-  toHex,
   viewOf,
 } from "../../src/util/bytes.ts";
 import { corruption, fencedError, nameRow } from "./errors.ts";
@@ -91,7 +89,7 @@ export async function takeOwnership(
     const identity = identityRow(kv, storageId, claim);
     await kv.commit([identity], guard);
   }
-  return { storageId: toHex(storageId), epoch: number + 1, codec, guard };
+  return { storageId: storageId.toHex(), epoch: number + 1, codec, guard };
 }
 
 /** Returns the deployment that owns the data, or `undefined` if there is none. */
@@ -148,13 +146,13 @@ async function initialize(kv: OrderedKv, claim: Claim): Promise<DataOwnership> {
       `it is missing, but there is a row "${row}"`,
     );
   }
-  const storageId = fromHex(claim.storageId ?? randomId());
+  const storageId = Uint8Array.fromHex(claim.storageId ?? randomId());
   const identity = identityRow(kv, storageId, claim);
   const codec = new RowCodec(kv.name, crc32(storageId));
   const epoch = codec.set(EPOCH_KEY, encodeEpoch(1));
   await kv.commit([identity, epoch], { key: IDENTITY_KEY, value: undefined });
   const guard = { key: EPOCH_KEY, value: epoch.value };
-  return { storageId: toHex(storageId), epoch: 1, codec, guard };
+  return { storageId: storageId.toHex(), epoch: 1, codec, guard };
 }
 
 function encodeEpoch(number: number): Uint8Array {

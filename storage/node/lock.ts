@@ -36,7 +36,6 @@ import { basename, dirname, join } from "node:path";
 import process from "node:process";
 import { isGranted } from "../../src/util/runtime.ts";
 import { sha256 } from "../../src/codec/checksum.ts";
-import { toHex } from "../../src/util/bytes.ts";
 import { RaftError } from "../../src/contracts/errors.ts";
 import { errorCode, isShortage } from "../common/errors.ts";
 import { sleep } from "../../src/util/timers.ts";
@@ -457,7 +456,7 @@ export function computeBootId(
   device: number = fs.statSync(folder).dev,
 ): string {
   const text = new TextEncoder().encode(`${kernelId(folder)} ${device}`);
-  return toHex(sha256(text)).slice(0, 8);
+  return sha256(text).toHex().slice(0, 8);
 }
 
 let linuxBootId: string | undefined;

@@ -115,14 +115,7 @@
  * @module
  */
 import { crc32Range } from "../../src/codec/checksum.ts";
-import {
-  fromHex,
-  getU64,
-  setU64,
-  startsWith,
-  toHex,
-  viewOf,
-} from "../../src/util/bytes.ts";
+import { getU64, setU64, startsWith, viewOf } from "../../src/util/bytes.ts";
 
 /** The only format version that the log writes and reads. */
 export const FORMAT_VERSION = 1;
@@ -254,7 +247,7 @@ export function decodeHeader(bytes: Uint8Array): HeaderReading {
   const seed = view.getUint32(end, true);
   if (seed !== crc32Range(bytes, 0, end)) return { type: "damaged" };
   const deployment = new TextDecoder().decode(bytes.subarray(start, end));
-  const storageId = toHex(bytes.subarray(PREAMBLE_BYTES, 32));
+  const storageId = bytes.subarray(PREAMBLE_BYTES, 32).toHex();
   return {
     type: "valid",
     identity: { deployment, storageId },
@@ -306,7 +299,7 @@ export function storageIdBytes(storageId: string): Uint8Array {
       `Cannot encode the identity of a log: the storage id is "${storageId}", expected 32 lower-case hexadecimal digits`,
     );
   }
-  return fromHex(storageId);
+  return Uint8Array.fromHex(storageId);
 }
 
 /** The header of a frame. */

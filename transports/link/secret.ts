@@ -29,7 +29,6 @@ import {
   MIN_FRAME_LENGTH,
   writeHeader,
 } from "../../src/codec/wire.ts";
-import { toHex } from "../../src/util/bytes.ts";
 import { TAG_BYTES } from "./aes_gcm.ts";
 import { type ByteChannel, HandshakeError, respondToHello } from "./channel.ts";
 import type { Frame, FrameReader } from "./frame_reader.ts";
@@ -141,7 +140,7 @@ export class SecretAcceptor {
    * exchange, which blocks the thread for a millisecond or two.
    */
   #refuseReplay(proof: Uint8Array): void {
-    const id = toHex(proof.subarray(0, 8));
+    const id = proof.subarray(0, 8).toHex();
     if (this.#seen.has(id)) {
       throw new WrongSecretError(
         "The connecting host replayed an earlier handshake",

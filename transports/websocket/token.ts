@@ -10,8 +10,7 @@
  *
  * @module
  */
-import { equalBytes, hexToBytes } from "@noble/curves/utils.js";
-import { toHex } from "../../src/util/bytes.ts";
+import { equalBytes } from "@noble/curves/utils.js";
 import { deriveKey } from "../link/secret.ts";
 
 /** The MAC of an address, followed by the address, both in hexadecimal. */
@@ -20,8 +19,8 @@ const PARAMETER = /[?&]balsa-token=([0-9a-f]{64})((?:[0-9a-f]{2})*)/;
 /** Returns the URL that a host with this secret dials. */
 export function withToken(address: string, secret: string | undefined): string {
   if (secret === undefined) return address;
-  const target = toHex(new TextEncoder().encode(address));
-  const token = toHex(deriveKey(secret, `upgrade ${target}`)) + target;
+  const target = new TextEncoder().encode(address).toHex();
+  const token = deriveKey(secret, `upgrade ${target}`).toHex() + target;
   return `${address}${address.includes("?") ? "&" : "?"}balsa-token=${token}`;
 }
 
@@ -41,7 +40,9 @@ export function authorizedAddress(
 ): string | undefined {
   const [, mac = "", target = ""] = PARAMETER.exec(url) ?? [];
   const isValid = secrets.some((secret) =>
-    equalBytes(hexToBytes(mac), deriveKey(secret, `upgrade ${target}`))
+    equalBytes(Uint8Array.fromHex(mac), deriveKey(secret, `upgrade ${target}`))
   );
-  return isValid ? new TextDecoder().decode(hexToBytes(target)) : undefined;
+  return isValid
+    ? new TextDecoder().decode(Uint8Array.fromHex(target))
+    : undefined;
 }

@@ -34,7 +34,6 @@ import { sha256 } from "../../codec/checksum.ts";
 import type { GroupId } from "../../core/types.ts";
 import type { InitialMember } from "../../host/options.ts";
 import { reservedKey } from "../../machines/kv/key_order.ts";
-import { toBase64 } from "../../util/bytes.ts";
 
 /** The keys are reserved, so a program can keep its own in the same machine. */
 export const CATALOG_PREFIX = reservedKey("groups/");
@@ -265,7 +264,7 @@ export function firstLiveReceipt(now: number): string {
 }
 
 export function hashOf(text: string): string {
-  return toBase64(sha256(encodeCbor(text))).slice(0, 22);
+  return sha256(encodeCbor(text)).toBase64().slice(0, 22);
 }
 
 function dayPrefix(now: number, days: number): string {

@@ -19,7 +19,7 @@ import { RaftError } from "../../contracts/errors.ts";
 import { type Quota, RESERVE } from "../../contracts/machine_internals.ts";
 import type { NamedCall, Reply } from "../../contracts/named_calls.ts";
 import type { Problem } from "../../contracts/problems.ts";
-import { isSameBytes, toBase64 } from "../../util/bytes.ts";
+import { isSameBytes } from "../../util/bytes.ts";
 import { formatBytes } from "../../util/format_bytes.ts";
 import { isInstance, isPlainObject } from "../../util/realm.ts";
 import { type Effect, effectOf } from "./calls.ts";
@@ -218,7 +218,7 @@ export function measureKeys(store: Tables): number {
 export function digestKey(
   { caller = NO_CALLER, idempotencyKey }: NamedCall,
 ): string {
-  return toBase64(digest([caller, idempotencyKey])).slice(0, 22);
+  return digest([caller, idempotencyKey]).toBase64().slice(0, 22);
 }
 
 function digest(value: unknown): Uint8Array {

@@ -124,7 +124,7 @@ function describeEntry(entry: Entry, group: GroupId): DumpedEntry {
     return { ...head, ...from, ...effect };
   } catch {
     // A dump is most needed when the log contains something unexpected.
-    return { ...head, payload: Buffer.from(entry.data).toString("base64") };
+    return { ...head, payload: entry.data.toBase64() };
   }
 }
 

@@ -22,7 +22,6 @@ import {
 } from "../../host/access.ts";
 import type { WaitOptions } from "../../host/options.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
-import { toBase64 } from "../../util/bytes.ts";
 import {
   describeError,
   describeOutcome,
@@ -261,5 +260,5 @@ function proposeAll(
 
 export function digestJson(json: unknown): string {
   const digest = sha256(utf8.encode(JSON.stringify(json)));
-  return toBase64(digest.subarray(0, 15));
+  return digest.subarray(0, 15).toBase64();
 }

@@ -10,7 +10,6 @@ import { toJson, toTypedJson } from "../../codec/json.ts";
 import { checkSize } from "../../codec/value_size.ts";
 import { RaftError } from "../../contracts/errors.ts";
 import type { HostAccess } from "../../host/access.ts";
-import { toBase64 } from "../../util/bytes.ts";
 import { noop } from "../../util/tasks.ts";
 import { encodeBody, respond } from "./bodies.ts";
 import { CBOR_TYPE, LENGTH_HEADER, type ResponseBody } from "../protocol.ts";
@@ -121,7 +120,7 @@ export class LargeBodies {
       await this.#host.budget.run(() => hash.update(slice), this);
     }
     if (!Array.isArray(held)) held.cancel().catch(noop);
-    return toBase64(hash.digest().subarray(0, DIGEST_BYTES));
+    return hash.digest().subarray(0, DIGEST_BYTES).toBase64();
   }
 
   /**

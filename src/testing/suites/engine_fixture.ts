@@ -16,7 +16,6 @@ import type {
   OrderedKv,
   RowRange,
 } from "../../../storage/kv/ordered_kv.ts";
-import { toHex } from "../../util/bytes.ts";
 import type { StorageUnderTest } from "./storage_fixture.ts";
 import { check } from "./storage_samples.ts";
 
@@ -102,7 +101,7 @@ export class EngineFixture implements StorageUnderTest {
     const kv = held ?? await this.open();
     const rows = await listRows(kv, { start: FIRST_KEY, end: LAST_KEY });
     if (held === undefined) await kv.close();
-    return rows.flat().map((bytes) => toHex(bytes)).join();
+    return rows.flat().map((bytes) => bytes.toHex()).join();
   }
 
   async dispose(): Promise<void> {

@@ -60,13 +60,7 @@ import {
   PREAMBLE_BYTES,
   putPreamble,
 } from "../format.ts";
-import {
-  fromHex,
-  getU64,
-  setU64,
-  toHex,
-  viewOf,
-} from "../../../src/util/bytes.ts";
+import { getU64, setU64, viewOf } from "../../../src/util/bytes.ts";
 
 /** The only format version that this release writes and reads. */
 export const SNAPSHOT_VERSION = 1;
@@ -96,7 +90,7 @@ export function encodeSnapshotHeader(header: SnapshotHeader): Uint8Array {
   const bytes = new Uint8Array(HEADER_FIXED_BYTES + meta.length + 4);
   const view = viewOf(bytes);
   putPreamble(bytes, MAGIC, SNAPSHOT_VERSION);
-  bytes.set(fromHex(header.storageId), PREAMBLE_BYTES);
+  bytes.set(Uint8Array.fromHex(header.storageId), PREAMBLE_BYTES);
   setU64(view, 32, header.group);
   view.setUint32(40, meta.length, true);
   bytes.set(meta, HEADER_FIXED_BYTES);
@@ -135,7 +129,7 @@ export function decodeSnapshotHeader(
   const cbor = decodeCbor(bytes.subarray(HEADER_FIXED_BYTES, end));
 
   return {
-    storageId: toHex(bytes.subarray(PREAMBLE_BYTES, 32)),
+    storageId: bytes.subarray(PREAMBLE_BYTES, 32).toHex(),
     group: getU64(view, 32),
     meta: snapshotFromArray(cbor),
   };

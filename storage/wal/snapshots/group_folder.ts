@@ -6,7 +6,6 @@
 import { join } from "node:path";
 import { sha256 } from "../../../src/codec/checksum.ts";
 import type { EntryId } from "../../../src/core/types.ts";
-import { toHex } from "../../../src/util/bytes.ts";
 import { addCount } from "../../../src/util/maps.ts";
 import { errorCode } from "../../common/errors.ts";
 import type { WalFileSystem } from "../../node/file_system.ts";
@@ -37,7 +36,7 @@ export function temporaryName(
   token: string | undefined,
 ): string {
   if (token === undefined) return `${snapshotStem(name)}.part`;
-  const digest = toHex(sha256(new TextEncoder().encode(token))).slice(0, 32);
+  const digest = sha256(new TextEncoder().encode(token)).toHex().slice(0, 32);
   return `${snapshotStem(name)}-${digest}.part`;
 }
 

@@ -13,7 +13,6 @@ import { checkSize, TooLargeError } from "../../../src/codec/value_size.ts";
 import { messageOf } from "../../../src/contracts/errors.ts";
 import { MachineRunner } from "../../../src/rsm/machine_runner.ts";
 import { parseStatement } from "../../../src/sqlite/statements.ts";
-import { fromHex } from "../../../src/util/bytes.ts";
 import { describeData } from "../../../src/util/describe_data.ts";
 import { Echo, Journal } from "../../support/host/machines.ts";
 import { codeAndOutcome } from "../../support/host/outcomes.ts";
@@ -120,7 +119,7 @@ describe("a value with shared references", () => {
     // A shared value with a reference to it, and a table of packed values.
     for (const hex of ["82d81c80d81d00", "d833848180808082e0e0"]) {
       assertThrows(
-        () => decodeStrictCbor(fromHex(hex), limits),
+        () => decodeStrictCbor(Uint8Array.fromHex(hex), limits),
         Error,
         "type 6",
       );

@@ -18,7 +18,6 @@ import { type KvCommand, KvMachine } from "@balsa/raft/machines/kv";
 import * as commands from "../../../src/catalog/list/changes.ts";
 import { Entries } from "../../../src/catalog/list/view.ts";
 import { decodeCbor, encodeCbor } from "../../../src/codec/cbor.ts";
-import { toHex } from "../../../src/util/bytes.ts";
 import { withPeer } from "../../support/golden/peer.ts";
 import {
   findFrozen,
@@ -256,7 +255,7 @@ it("A clone stores the history of its own tasks, and has the task keys of 0.1.0"
     const own = await clone.commands.order();
     const history = clone.status().historyId;
     const stored = await buffer((await clone.backup()).chunks());
-    assertStringIncludes(toHex(stored), toHex(encodeCbor({ history })));
+    assertStringIncludes(stored.toHex(), encodeCbor({ history }).toHex());
 
     const keys = new Set<string>();
     void clone.work({ charge: (_, { key }) => void keys.add(key) });

@@ -12,7 +12,6 @@ import {
   type ListenEvents,
 } from "@balsa/raft/transports/link";
 import { encodeRawFrame } from "../../../src/codec/wire.ts";
-import { fromHex, toHex } from "../../../src/util/bytes.ts";
 import { until } from "../../support/waiting.ts";
 
 /** Delivers `input`, and records what the host writes. */
@@ -23,7 +22,7 @@ class Script implements ByteChannel {
   readonly #ended = Promise.withResolvers<null>();
 
   constructor(...input: string[]) {
-    this.#input = input.map(fromHex);
+    this.#input = input.map((hex) => Uint8Array.fromHex(hex));
   }
 
   async read(): Promise<Uint8Array | null> {
@@ -31,7 +30,7 @@ class Script implements ByteChannel {
   }
 
   write(bytes: Uint8Array): Promise<void> {
-    this.written += toHex(bytes);
+    this.written += bytes.toHex();
     return Promise.resolve();
   }
 
@@ -47,7 +46,7 @@ class Script implements ByteChannel {
 const [HELLO, ACCEPT, MESSAGES, PING, PONG] = [0x01, 0x02, 0x11, 0x12, 0x13];
 
 function frame(kind: number, body: unknown): string {
-  return toHex(encodeRawFrame(kind, body));
+  return encodeRawFrame(kind, body).toHex();
 }
 
 function hello(from: string, to: string, storageId: string): string {

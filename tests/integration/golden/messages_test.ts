@@ -11,7 +11,6 @@ import {
   hostRecordEntry,
   parseHostRecord,
 } from "../../../src/codec/host_records.ts";
-import { toHex } from "../../../src/util/bytes.ts";
 import { GUARDED_BOOTSTRAP } from "../../../src/host/initial_members.ts";
 import { withPeer } from "../../support/golden/peer.ts";
 import { MEMBER } from "../../support/golden/sample.ts";
@@ -107,7 +106,7 @@ it("encodes the records of a host as the golden bytes, and decodes them", () => 
   ] as const;
   for (const [golden, record] of records) {
     const entry = hostRecordEntry(1, record);
-    assertEquals(entry.type === "command" && toHex(entry.data), golden);
+    assertEquals(entry.type === "command" && entry.data.toHex(), golden);
     assertEquals(parseHostRecord(entry), record);
   }
 });

@@ -14,7 +14,6 @@ import { WalStorage } from "@balsa/raft/storage/wal";
 import { MemoryNetwork } from "@balsa/raft/testing";
 import { restore } from "@balsa/raft/recovery";
 import { setChunks } from "../../../src/codec/backup_set.ts";
-import { toHex } from "../../../src/util/bytes.ts";
 import type { Clock } from "../../../src/util/clock.ts";
 import { present } from "../present.ts";
 import { temporaryDirectory } from "../temporary_directory.ts";
@@ -163,7 +162,7 @@ export function toPlain(value: unknown): unknown {
 }
 
 function toJson(_key: string, value: unknown): unknown {
-  if (value instanceof Uint8Array) return `0x${toHex(value)}`;
+  if (value instanceof Uint8Array) return `0x${value.toHex()}`;
   if (value instanceof Map || value instanceof Set) return [...value];
   return typeof value === "bigint" ? `${value}n` : value;
 }

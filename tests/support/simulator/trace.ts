@@ -4,7 +4,6 @@
  *
  * @module
  */
-import { toHex } from "../../../src/util/bytes.ts";
 import type { SimOverrides } from "../../../src/simulator/options/options.ts";
 import type { SimResult } from "../../../src/simulator/simulate.ts";
 import { type BuiltinRun, resolveOptions, runBuiltin } from "./run_builtin.ts";
@@ -123,7 +122,7 @@ export function createReplacer(): (key: string, value: unknown) => unknown {
       disks.set(value, name);
       return name;
     }
-    if (value instanceof Uint8Array) return toHex(value);
+    if (value instanceof Uint8Array) return value.toHex();
     return typeof value === "bigint" ? `${value}` : value;
   };
 }

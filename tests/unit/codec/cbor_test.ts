@@ -19,7 +19,7 @@ import {
   entryFromPayload,
   entryPayload,
 } from "../../../src/codec/cbor.ts";
-import { copyBytes, toHex } from "../../../src/util/bytes.ts";
+import { copyBytes } from "../../../src/util/bytes.ts";
 import {
   CONF,
   ENTRIES,
@@ -128,7 +128,7 @@ describe("encodeCbor()", () => {
   it("writes golden bytes, which decodeCbor() can decode", () => {
     for (const [value, hex] of golden) {
       const bytes = encodeCbor(value);
-      assertEquals(toHex(bytes), hex);
+      assertEquals(bytes.toHex(), hex);
       assertEquals(decodeCbor(bytes), value);
     }
   });
@@ -139,7 +139,7 @@ describe("encodeCbor()", () => {
         const bytes = encodeCbor(value);
         for (const copy of [decodeCbor(bytes), decodeOwnCbor(bytes)]) {
           assertSameData(copy, value);
-          assertEquals(toHex(encodeCbor(copy)), toHex(bytes));
+          assertEquals(encodeCbor(copy).toHex(), bytes.toHex());
           assertEquals(digestValue(copy), digestValue(value));
         }
       }),

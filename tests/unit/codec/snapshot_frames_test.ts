@@ -8,7 +8,7 @@ import {
   SnapshotFrameWriter,
 } from "../../../src/codec/snapshot_frames.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
-import { joinBytes, toHex } from "../../../src/util/bytes.ts";
+import { joinBytes } from "../../../src/util/bytes.ts";
 import { inChunks } from "../../support/rsm/support.ts";
 import { assertMentions } from "../../support/messages.ts";
 
@@ -123,7 +123,7 @@ describe("SnapshotFrameReader", () => {
 
 describe("SnapshotFrameWriter", () => {
   it("writes golden bytes", () => {
-    assertEquals(framesOf(contents).map(toHex), [
+    assertEquals(framesOf(contents).map((bytes) => bytes.toHex()), [
       "000000079b9ac7a482646e616d6501",
       "0000000da0e97beb820183430102036474657874f6",
       "00000002bf79b85b8102",

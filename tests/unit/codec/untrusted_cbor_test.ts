@@ -7,7 +7,6 @@ import {
   MAX_INPUT_VALUES,
   TooLargeError,
 } from "../../../src/codec/value_size.ts";
-import { fromHex, toHex } from "../../../src/util/bytes.ts";
 import { seededRandom } from "../../../src/util/random.ts";
 import { scaled } from "../../support/effort.ts";
 
@@ -104,13 +103,13 @@ describe("decodeUntrusted()", () => {
       "a number as a key": "a10101",
       "a duplicate key": "a2616101616102",
       "a duplicate key in UTF-16": "a2616101da0062616c42006102",
-      "the key __proto__": `a1${toHex(encodeCbor("__proto__"))}01`,
+      "the key __proto__": `a1${encodeCbor("__proto__").toHex()}01`,
       "a second item": "0101",
       "a false length": "9affffffff",
     };
     for (const [name, hex] of Object.entries(forms)) {
       assertThrows(
-        () => decode(fromHex(hex)),
+        () => decode(Uint8Array.fromHex(hex)),
         Error,
         "Cannot decode CBOR",
         name,
@@ -127,8 +126,11 @@ describe("decodeUntrusted()", () => {
     for (const value of [range(MAX_INPUT_VALUES), 2n ** 160_100n]) {
       assertThrows(() => decode(encodeCbor(value)), TooLargeError);
     }
-    assert(Array.isArray(decode(fromHex(`${"81".repeat(256)}01`))));
-    assertThrows(() => decode(fromHex(`${"81".repeat(257)}01`)), TypeError);
+    assert(Array.isArray(decode(Uint8Array.fromHex(`${"81".repeat(256)}01`))));
+    assertThrows(
+      () => decode(Uint8Array.fromHex(`${"81".repeat(257)}01`)),
+      TypeError,
+    );
   });
 
   it("shares one budget among all Sets and Maps", () => {

@@ -5,7 +5,6 @@
  */
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
-import { toHex } from "../../../src/util/bytes.ts";
 import { decodeCbor } from "../../../src/codec/cbor.ts";
 import type { Control, ControlKind } from "../../../src/codec/wire_control.ts";
 import {
@@ -221,14 +220,14 @@ describe("Wire format", () => {
       if (message === undefined) {
         throw new Error(`There is no sample of ${type}`);
       }
-      assertEquals(toHex(encodeFrame([{ group: 1, message }])), golden);
+      assertEquals(encodeFrame([{ group: 1, message }]).toHex(), golden);
       assertEquals(decodeFrame(unhex(golden)), [{ group: 1, message }]);
     });
   }
 
   for (const [name, [envelope, golden]] of Object.entries(VARIANTS)) {
     it(`encodes ${name} as the golden bytes, and decodes them`, () => {
-      assertEquals(toHex(encodeFrame([envelope])), golden);
+      assertEquals(encodeFrame([envelope]).toHex(), golden);
       assertEquals(decodeFrame(unhex(golden)), [envelope]);
     });
   }
@@ -236,7 +235,7 @@ describe("Wire format", () => {
   for (const kind of Object.keys(CONTROL) as ControlKind[]) {
     it(`encodes a frame of kind ${kind} as the golden bytes, and decodes them`, () => {
       const [content, golden] = CONTROL[kind];
-      assertEquals(toHex(encodeControlFrame(kind, content)), golden);
+      assertEquals(encodeControlFrame(kind, content).toHex(), golden);
       assertEquals(decodeControl(kind, bodyOf(unhex(golden))), content);
     });
   }

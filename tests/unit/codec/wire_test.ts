@@ -10,7 +10,6 @@ import * as z from "zod/mini";
 import { createEncoder } from "../../../src/codec/struct.ts";
 import { ENVELOPE, type MESSAGES } from "../../../src/codec/wire_messages.ts";
 import { decodeCbor, encodeCbor } from "../../../src/codec/cbor.ts";
-import { toHex } from "../../../src/util/bytes.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import {
   decodeControl,
@@ -390,8 +389,8 @@ describe("encodeFrames()", () => {
       for (const group of [2 ** bits - 1, 2 ** bits]) {
         const envelopes = ALL.map((envelope) => ({ ...envelope, group }));
         assertEquals(
-          toHex(encodeFrame(envelopes).subarray(FRAME_HEADER_BYTES)),
-          toHex(reference.encode(envelopes.map(createEncoder(ENVELOPE)))),
+          encodeFrame(envelopes).subarray(FRAME_HEADER_BYTES).toHex(),
+          reference.encode(envelopes.map(createEncoder(ENVELOPE))).toHex(),
         );
       }
     }
@@ -414,7 +413,7 @@ describe("encodeFrames()", () => {
 
 describe("CborWriter", () => {
   it("writes each integer in its shortest form", () => {
-    const hex = (value: number) => toHex(encodeCbor(value));
+    const hex = (value: number) => encodeCbor(value).toHex();
     assertEquals(hex(23), "17");
     assertEquals(hex(24), "1818");
     assertEquals(hex(255), "18ff");

@@ -9,7 +9,6 @@ import {
 import * as z from "zod";
 import { encodeCbor } from "../../../src/codec/cbor.ts";
 import { setInternals } from "../../../src/contracts/machine_internals.ts";
-import { toHex } from "../../../src/util/bytes.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import { CommandCodec, isForwardable } from "../../../src/rsm/command_codec.ts";
 import {
@@ -45,15 +44,12 @@ describe("the entry of an executed request", () => {
   it("has the exact bytes of [session, digest, [effect]]", () => {
     const effect = "a2" + "6474657874" + "6161" + "656279746573" + "420102";
     assertEquals(
-      toHex(
-        codec.encodeExecuted({ session: undefined, digest: 7 }, [command]),
-      ),
+      codec.encodeExecuted({ session: undefined, digest: 7 }, [command])
+        .toHex(),
       "83" + "f6" + "07" + "81" + effect,
     );
     assertEquals(
-      toHex(
-        codec.encodeExecuted({ session: refOf("c/2"), digest: 7 }, []),
-      ),
+      codec.encodeExecuted({ session: refOf("c/2"), digest: 7 }, []).toHex(),
       "83" + "84" + "6163" + "00" + "02" + "f6" + "07" + "80",
     );
   });
@@ -79,7 +75,7 @@ describe("the entry of an executed request", () => {
 describe("CommandCodec.encode()", () => {
   it("writes the exact bytes of [command]", () => {
     assertEquals(
-      toHex(codec.encode(command)),
+      codec.encode(command).toHex(),
       "81" + "a2" + "6474657874" + "6161" + "656279746573" + "420102",
     );
   });
@@ -87,11 +83,11 @@ describe("CommandCodec.encode()", () => {
   it("writes the exact bytes of [client, nonce, sequence, afterIndex, command]", () => {
     const bytes = "a2" + "6474657874" + "6161" + "656279746573" + "420102";
     assertEquals(
-      toHex(codec.encode(command, refOf("c/258"))),
+      codec.encode(command, refOf("c/258")).toHex(),
       "85" + "6163" + "00" + "190102" + "f6" + bytes,
     );
     assertEquals(
-      toHex(codec.encode(command, { ...refOf("c/0/9"), nonce: 7 })),
+      codec.encode(command, { ...refOf("c/0/9"), nonce: 7 }).toHex(),
       "85" + "6163" + "07" + "00" + "09" + bytes,
     );
   });
@@ -148,7 +144,7 @@ describe("CommandCodec.encode()", () => {
     ];
     for (const [control, golden] of controls) {
       const data = encodeControlEntry(control);
-      assertEquals(toHex(data), golden);
+      assertEquals(data.toHex(), golden);
       assertEquals(codec.decode(data), { control });
     }
   });
@@ -171,9 +167,9 @@ describe("CommandCodec.encode()", () => {
       const bytes = new Uint8Array(count % 100 === 0 ? 10_000 : count % 90);
       const data = codec.encode({ text: `${count}`, bytes });
       encoded.push(data);
-      wanted.push(toHex(data));
+      wanted.push(data.toHex());
     }
-    assertEquals(encoded.map(toHex), wanted);
+    assertEquals(encoded.map((bytes) => bytes.toHex()), wanted);
   });
 
   it("keeps at most 64 KiB in memory for a short entry", () => {
@@ -228,7 +224,7 @@ describe("CommandCodec.encode()", () => {
     const cyclic: unknown[] = [];
     cyclic.push(cyclic);
     assertRefused(() => loose.encode(cyclic));
-    assertEquals(toHex(loose.encode(1)), "8101");
+    assertEquals(loose.encode(1).toHex(), "8101");
   });
 
   it("accepts only client ids of 1 to 128 printable ASCII characters", () => {
@@ -270,7 +266,7 @@ describe("CommandCodec.decode()", () => {
 
   it("returns bytes that share no memory with the entry (H121)", () => {
     const data = codec.encode(command);
-    const before = toHex(data);
+    const before = data.toHex();
     const decoded = codec.decode(data).command as Append;
     data.fill(0xaa);
     assertEquals(decoded, command);
@@ -278,7 +274,7 @@ describe("CommandCodec.decode()", () => {
     assertEquals(decoded, command);
     const again = codec.encode(command);
     (codec.decode(again).command as Append).bytes.fill(9);
-    assertEquals(toHex(again), before);
+    assertEquals(again.toHex(), before);
   });
 
   it("returns plain byte arrays, whatever type the log contains (H127)", () => {

@@ -7,7 +7,6 @@ import {
   assertThrows,
 } from "@std/assert";
 import { encodeCbor } from "../../../src/codec/cbor.ts";
-import { toHex } from "../../../src/util/bytes.ts";
 import { RaftError } from "../../../src/contracts/errors.ts";
 import { encodeControlEntry } from "../../../src/rsm/control_entries.ts";
 import { Journal, type Line } from "../../support/rsm/journal.ts";
@@ -287,7 +286,7 @@ describe("MachineRunner.codec.encode()", () => {
     assertCode(error, "invalidCommand");
     assertEquals(error.outcome, "notAppended");
     assertEquals(
-      toHex(start().codec.encode({ text: "a" })),
+      start().codec.encode({ text: "a" }).toHex(),
       "81a164746578746161",
     );
   });

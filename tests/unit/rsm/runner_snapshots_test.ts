@@ -10,7 +10,7 @@ import {
 import { RaftError } from "../../../src/contracts/errors.ts";
 import { hashBytes } from "../../../src/codec/hash.ts";
 import { encodeCbor } from "../../../src/codec/cbor.ts";
-import { copyBytes, joinBytes, toHex } from "../../../src/util/bytes.ts";
+import { copyBytes, joinBytes } from "../../../src/util/bytes.ts";
 import { parseLimits } from "../../../src/rsm/limits.ts";
 import { Sessions } from "../../../src/rsm/sessions.ts";
 import {
@@ -330,8 +330,8 @@ describe("MachineRunner snapshots", () => {
     ].map((content) => writer.frame(content));
     const lines = ["1:a", "2:b", "3:c", "4:c", "5:d", "6:d"];
     assertEquals(
-      toHex(await snapshotOf(runner)),
-      toHex(joinBytes([...frames, encodeCbor([6, lines])])),
+      (await snapshotOf(runner)).toHex(),
+      joinBytes([...frames, encodeCbor([6, lines])]).toHex(),
     );
     assertEquals(runner.sessionChecksum(), 4_086_508_621);
   });

@@ -8,7 +8,7 @@ import {
 import { decodeCbor, encodeCbor } from "../../../../src/codec/cbor.ts";
 import { setInternals } from "../../../../src/contracts/machine_internals.ts";
 import { defineMachine } from "../../../../src/machines/define/define_machine.ts";
-import { copyBytes, joinBytes, toHex } from "../../../../src/util/bytes.ts";
+import { copyBytes, joinBytes } from "../../../../src/util/bytes.ts";
 import { machineCases } from "../../../../src/testing/mod.ts";
 import { isSame } from "../../../../src/util/is_same.ts";
 import type {
@@ -457,7 +457,7 @@ describe("isSame()", () => {
   it("accepts the decoded copy of a value, and no other value", async () => {
     const values = await plainSamples(200);
     const encoded = values.map(encodeCbor);
-    const texts = encoded.map(toHex);
+    const texts = encoded.map((bytes) => bytes.toHex());
     for (const [at, copy] of encoded.map(decodeCbor).entries()) {
       assertEquals(
         values.map((value) => isSame(value, copy)),

@@ -1,7 +1,6 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { RaftError } from "../../../../src/contracts/errors.ts";
-import { toHex } from "../../../../src/util/bytes.ts";
 import { EMPTY_CONF } from "../../../../src/core/types.ts";
 import type { Storage } from "../../../../src/contracts/storage.ts";
 import { Tombstones } from "../../../../src/host/startup/tombstones.ts";
@@ -68,7 +67,7 @@ describe("Tombstones", () => {
     const found = entries.map((entry) => [
       entry.type,
       entry.term,
-      entry.type === "command" ? toHex(entry.data) : "",
+      entry.type === "command" ? entry.data.toHex() : "",
     ]);
     assertEquals(found, [
       ["command", 1, "820702"],

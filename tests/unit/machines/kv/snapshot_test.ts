@@ -16,7 +16,7 @@ import { readSnapshot } from "../../../../src/machines/kv/snapshot.ts";
 import { Leases } from "../../../../src/machines/kv/leases.ts";
 import { RevisionStore } from "../../../../src/machines/kv/store.ts";
 import { SnapshotFrameWriter } from "../../../../src/codec/snapshot_frames.ts";
-import { joinBytes, toHex } from "../../../../src/util/bytes.ts";
+import { joinBytes } from "../../../../src/util/bytes.ts";
 import { inChunks, readAll, utf8 } from "../../../support/rsm/support.ts";
 
 function put(key: string, value: Uint8Array): KvCommand {
@@ -137,8 +137,8 @@ describe("KvMachine.snapshot()", () => {
     );
     const bytes = await readAll(machine.snapshot());
     assertEquals(
-      toHex(bytes),
-      toHex(framed([
+      bytes.toHex(),
+      framed([
         ["balsa.kv", 1, 3, 3, false, 2, 1 << 28, 7],
         [1, [
           ...["a", utf8("one"), 2, 2, 1, 1],
@@ -149,7 +149,7 @@ describe("KvMachine.snapshot()", () => {
         [3, [1, 5_000, 1, 2, 2_000, 0, 3, 3_000, 0]],
         [4, "l", 3, [2, "me", 3, "you"]],
         [5, 5, 2, 1_620_860_556, 3_919_604_452],
-      ])),
+      ]).toHex(),
     );
     const copy = await restored(bytes);
     assertEquals(await readAll(copy.snapshot()), bytes);
@@ -182,7 +182,7 @@ describe("KvMachine.snapshot()", () => {
     const second = await readAll(machine.snapshot());
     assertEquals(await readAll(first), wanted);
     assertEquals(await readAll(first), wanted);
-    assert(toHex(second) !== toHex(wanted));
+    assert(second.toHex() !== wanted.toHex());
   });
 });
 

@@ -6,7 +6,7 @@ import {
   assertNotEquals,
   assertRejects,
 } from "@std/assert";
-import { fromHex, joinBytes, toHex } from "../../../../src/util/bytes.ts";
+import { joinBytes } from "../../../../src/util/bytes.ts";
 import {
   CipherState,
   HandshakeState,
@@ -75,16 +75,17 @@ const VECTORS = [{
     "e58d43e0c69d8c15df523586b2c58ca40cb0472b5b3775f1cca807fee28a71",
   ],
 }] as const;
-const KEY = fromHex(
+const KEY: Uint8Array = Uint8Array.fromHex(
   "2176657279736563726574766572797365637265747665727973656372657421",
 );
 const EPHEMERALS = [
   "202122232425262728292a2b2c2d2e2f303132333435363738393a3b3c3d3e3f",
   "4142434445464748494a4b4c4d4e4f505152535455565758595a5b5c5d5e5f60",
-].map(fromHex);
+].map((hex) => Uint8Array.fromHex(hex));
 const NOTHING = new Uint8Array(0);
 
-const start = (prologue = "") => new HandshakeState(KEY, fromHex(prologue));
+const start = (prologue = "") =>
+  new HandshakeState(KEY, Uint8Array.fromHex(prologue));
 
 describe("HandshakeState", () => {
   for (const [number, { prologue, payloads, messages }] of VECTORS.entries()) {
@@ -92,20 +93,20 @@ describe("HandshakeState", () => {
       const sides = [start(prologue), start(prologue)] as const;
       for (const [from, to] of [[0, 1], [1, 0]] as const) {
         const message = await sides[from].write(
-          fromHex(payloads[from]),
+          Uint8Array.fromHex(payloads[from]),
           EPHEMERALS[from],
         );
-        assertEquals(toHex(message), messages[from]);
+        assertEquals(message.toHex(), messages[from]);
         assert(await sides[to].read(message));
       }
       const ciphers = [sides[0].split(), sides[1].split()] as const;
       for (const [from, to, at] of [[0, 1, 2], [1, 0, 3]] as const) {
         const message = joinBytes(
-          await ciphers[from][from].encrypt(fromHex(payloads[at])),
+          await ciphers[from][from].encrypt(Uint8Array.fromHex(payloads[at])),
         );
-        assertEquals(toHex(message), messages[at]);
+        assertEquals(message.toHex(), messages[at]);
         assertEquals(
-          toHex(await ciphers[to][from].decrypt(message)),
+          (await ciphers[to][from].decrypt(message)).toHex(),
           payloads[at],
         );
       }
@@ -118,7 +119,7 @@ describe("HandshakeState", () => {
 
   it("refuses either message if it is changed or truncated at any byte", async () => {
     for (const step of [0, 1] as const) {
-      const message = fromHex(VECTORS[0].messages[step]);
+      const message = Uint8Array.fromHex(VECTORS[0].messages[step]);
       for (const [at, byte] of message.entries()) {
         for (
           const bad of [message.with(at, byte ^ 0x80), message.slice(0, at)]
@@ -148,12 +149,12 @@ describe("CipherState", () => {
       const data = new Uint8Array(size).fill(7);
       const send = () => sender.encrypt(data).then(joinBytes);
       const [first, second] = await Promise.all([send(), send()]);
-      assertEquals(toHex(second), toHex(encrypt(KEY, 1n, data)));
+      assertEquals(second.toHex(), encrypt(KEY, 1n, data).toHex());
       const changed = first.map((byte, at) => at === 0 ? byte ^ 1 : byte);
       for (const bad of [changed, second, first.slice(0, -1)]) {
         await assertRejects(() => receiver.decrypt(bad));
       }
-      assertEquals(toHex(await receiver.decrypt(first)), toHex(data));
+      assertEquals((await receiver.decrypt(first)).toHex(), data.toHex());
       await assertRejects(() => receiver.decrypt(first));
     });
   }
@@ -170,7 +171,7 @@ describe("CipherState", () => {
       await receiver.decrypt(message);
       if (at === 0 || at % 4_096 !== 0) continue;
       key = encrypt(key, 2n ** 64n - 1n, new Uint8Array(32)).subarray(0, 32);
-      assertEquals(toHex(message), toHex(encrypt(key, BigInt(at), data)));
+      assertEquals(message.toHex(), encrypt(key, BigInt(at), data).toHex());
     }
   });
 });
