@@ -141,7 +141,8 @@ export function withMethods<T>(
 }
 
 /**
- * Returns a copy of the options with the defaults filled in.
+ * Returns a copy of the options with the defaults filled in. Use only that copy: the
+ * original may change, and spreading it would lose getters and inherited options.
  *
  * @param action Start of the error message, such as "Cannot start a host".
  * @throws {TypeError} If an option is unknown, missing or of the wrong type.
@@ -175,32 +176,38 @@ export function parseOptions<Schema extends z.ZodMiniType>(
 }
 
 /**
- * Throws like {@linkcode parseOptions}, but treats every option as optional and
- * runs only the schemas of those that are set, because calls are a hot path.
+ * Like {@linkcode parseOptions}, but treats every option as optional and runs only
+ * the schemas of those that are set, because calls are a hot path.
  */
-export function checkOptions(
+export function checkOptions<Options extends object>(
   action: string,
-  options: object,
+  options: Options,
   shape: Readonly<Record<string, z.ZodMiniType>>,
-): void {
-  if (typeof options !== "object" || options === null) {
-    parseOptions(action, z.strictObject(shape), options);
-  }
-  const names = Object.keys(options);
-  // Callers also read inherited options, such as the getters of a class.
-  if (Object.getPrototypeOf(options) !== Object.prototype) {
-    names.push(...Object.keys(shape));
-  }
-  for (const name of names) {
-    const value: unknown = Reflect.get(options, name);
-    const schema = Object.hasOwn(shape, name) ? shape[name] : undefined;
-    if (value === undefined || schema?.safeParse(value).success) continue;
+): Options {
+  const parse = (given: unknown) => {
     // `z.partial` would make a client's bundle larger.
     const optional = Object.fromEntries(
       Object.entries(shape).map(([key, one]) => [key, z.optional(one)]),
     );
-    parseOptions(action, z.strictObject(optional), { [name]: value });
+    return parseOptions(action, z.strictObject(optional), given);
+  };
+  if (typeof options !== "object" || options === null) parse(options);
+  for (const name in options) {
+    if (!Object.hasOwn(shape, name) && options[name] !== undefined) {
+      parse({ [name]: null });
+    }
   }
+  const copy: Record<string, unknown> = {};
+  for (const name of Object.keys(shape)) {
+    const value: unknown = Reflect.get(options, name);
+    if (value !== undefined) {
+      const parsed = shape[name]?.safeParse(value);
+      copy[name] = parsed?.success
+        ? parsed.data
+        : parse({ [name]: value })[name];
+    } else if (name in options) copy[name] = undefined;
+  }
+  return copy as Options;
 }
 
 /**

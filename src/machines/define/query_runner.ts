@@ -29,7 +29,7 @@ import { requestPins } from "./releases/repair.ts";
 import { PageBudget } from "./state/page_budget.ts";
 import { withoutPromise } from "./state/state_view.ts";
 import { StoreTransaction } from "./state/transaction.ts";
-import { isOverLimit, WorkBudget } from "./state/work_budget.ts";
+import { isOverLimit, PAGE_ADVICE, WorkBudget } from "./state/work_budget.ts";
 import type { Store } from "./store/store.ts";
 import {
   type RangeListener,
@@ -140,7 +140,7 @@ export class QueryRunner {
       const error = thrown instanceof TooLargeError
         ? new RaftError(
           "tooLarge",
-          `Cannot call ${call.name}: its answer has ${thrown.excess}`,
+          `Cannot call ${call.name}: its answer has ${thrown.excess}. ${PAGE_ADVICE}`,
         )
         : thrown;
       if (isOverLimit(error)) throw problems.exceededLimit(call.name, error);

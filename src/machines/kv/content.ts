@@ -3,6 +3,8 @@
  *
  * @module
  */
+import { RaftError } from "../../contracts/errors.ts";
+import { formatBytes } from "../../util/format_bytes.ts";
 import { toItem } from "./answers.ts";
 import {
   fromSortKey,
@@ -145,12 +147,22 @@ export class Content {
     const { from, to } = prefixRange(query.prefix ?? "");
     const after = toSortKey(query.after ?? "");
     const range = { from: after < from ? from : `${after}\0`, to };
-    let bytesLeft = query.maxBytes ?? DEFAULT_LIST_BYTES;
+    const isExact = query.limit !== undefined && query.maxBytes === undefined;
+    let bytesLeft = query.maxBytes ??
+      (isExact ? KV_LIMITS.maxListBytes : DEFAULT_LIST_BYTES);
     const items: KvItem[] = [];
     for (const [sortKey, stored] of this.entries(range, revision)) {
       const key = fromSortKey(sortKey);
       bytesLeft -= sortKey.length + stored.length;
       if (items.length > 0 && (items.length === limit || bytesLeft < 0)) {
+        if (isExact && items.length < limit) {
+          throw new RaftError(
+            "tooLarge",
+            `Cannot list ${limit} keys: they have more than ${
+              formatBytes(KV_LIMITS.maxListBytes)
+            }. To get only as many as fit, pass maxBytes`,
+          );
+        }
         const next = items.at(-1)?.key ?? null;
         return { type: "list", items, next, revision };
       }

@@ -35,17 +35,15 @@ export interface KvList {
   /** Only keys after this one. Use `next` of the previous page. */
   readonly after?: string | undefined;
   /**
-   * Maximum number of items, 1 to `KV_LIMITS.maxListLimit`.
-   *
-   * @default {100}
+   * Number of items, 1 to `KV_LIMITS.maxListLimit`. Without `maxBytes`, only the
+   * last page has fewer, and the query fails with `tooLarge` if they exceed
+   * `KV_LIMITS.maxListBytes`. Default: as many as fit, and at most 100.
    */
   readonly limit?: number | undefined;
   /**
-   * Maximum size of all keys and values in bytes, 1 to
-   * `KV_LIMITS.maxListBytes`. The list contains at least one item, even if that
-   * item is larger.
-   *
-   * @default {1 MiB}
+   * Ends the page early, before its keys and values exceed this many bytes, 1 to
+   * `KV_LIMITS.maxListBytes`. The page contains at least one item, even if that
+   * item is larger. Default: 1 MiB, unless you pass `limit`.
    */
   readonly maxBytes?: number | undefined;
   /**

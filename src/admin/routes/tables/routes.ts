@@ -147,7 +147,7 @@ function addReadRoutes(app: OpenAPIHono, parts: Parts): void {
   app.openapi({
     ...route("get", "/data/rows", guard, "operate"),
     summary:
-      "Returns a page of a table, `$fields` or `$timers`. With `index`, rows are in index order, and `prefix` matches the leading values. To continue, pass `next` as `after`",
+      "Returns a page of a table, `$fields` or `$timers`. With `index`, rows are in index order, and `prefix` matches the leading values. `limit` is a maximum: while `remaining` is above 0, pass `next` as `after`",
     request: { query: pageQuery },
     responses: returns(pageSchema),
   }, async (c) => {

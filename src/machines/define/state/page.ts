@@ -15,11 +15,29 @@ import { usageError } from "../store/usage_errors.ts";
 import type { EncodedEntry } from "../store/records.ts";
 import { INSPECT } from "./inspect.ts";
 
+/** What `page` accepts in addition to a range. */
+export type PageOptions =
+  | {
+    readonly allowPartial?: false | undefined;
+    readonly offset?: number | undefined;
+  }
+  | {
+    /**
+     * Ends the page early, with `next`, if more rows would bring the call near its
+     * limit of size or work. The page still has the first row. Excludes `offset`.
+     *
+     * @default {false}
+     */
+    readonly allowPartial: boolean | undefined;
+    /** A later offset would skip the rows that a short page leaves out. */
+    readonly offset?: undefined;
+  };
+
 /** The result of `page` on a table or an index. */
 export interface Page<Key, Row, After = Key> {
   /**
-   * At most `limit` keys and rows, in the order of the scan. A page can have fewer
-   * without being the last.
+   * The keys and rows, in the order of the scan. Only the last page has fewer than
+   * `limit`, unless you pass `allowPartial`.
    */
   entries: [key: Key, row: Row][];
   /**

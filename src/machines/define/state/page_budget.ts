@@ -1,5 +1,5 @@
 /**
- * Decides where the pages of one call end, so that the call can return them.
+ * Decides where the pages with `allowPartial` end, so that the call can return them.
  *
  * The handler's use of a page is not known in advance, so each row is counted as if
  * it were returned, and in a command also rewritten. Like steps, these counts
@@ -7,6 +7,7 @@
  *
  * @module
  */
+import type { PageOptions } from "./page.ts";
 import { PRICE, type WorkBudget } from "./work_budget.ts";
 
 /**
@@ -55,11 +56,14 @@ export class PageBudget {
   /**
    * Begins a page. The returned function claims room for its next entry, or
    * returns false if the page is full. The first entry always fits, so that a walk
-   * advances.
+   * advances, and so does every entry without `allowPartial`.
    *
    * @param indexCount The number of the table's indexes, if the call can write.
    */
-  open(indexCount: number | undefined): (entry: EntrySize) => boolean {
+  open(
+    { allowPartial }: PageOptions,
+    indexCount: number | undefined,
+  ): (entry: EntrySize) => boolean {
     const claimed = this.#claimed;
     const work = this.#work;
     const maxBytes = findEnd(claimed.bytes, this.#maxBytes);
@@ -78,7 +82,7 @@ export class PageBudget {
       const reading = stepsLeft - work.stepsLeft + entry.weight;
       const fits = bytes <= maxBytes && values <= maxValues &&
         steps + reading <= maxSteps;
-      if (!fits && !isEmpty) return false;
+      if (allowPartial && !fits && !isEmpty) return false;
       isEmpty = false;
       claimed.bytes = bytes;
       claimed.values = values;

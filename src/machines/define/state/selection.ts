@@ -20,7 +20,7 @@ import {
 } from "../store/keys.ts";
 import { usageError, withSummary } from "../store/usage_errors.ts";
 import type { BoundTypes, BoundUse, StoredKeys } from "./bound_types.ts";
-import { createLazyPage, type Page } from "./page.ts";
+import { createLazyPage, type Page, type PageOptions } from "./page.ts";
 import { invalidPosition } from "./position.ts";
 import type { Rows } from "./transaction.ts";
 
@@ -39,6 +39,11 @@ const OPTIONS: CallShape<AnyRange> = {
   limit: ROW_COUNT,
 };
 
+export const PAGE_OPTIONS: CallShape<AnyRange & PageOptions> = {
+  ...OPTIONS,
+  allowPartial: z.boolean(),
+};
+
 const BOUNDS = ["prefix", "from", "to", "after"] as const;
 
 /** Returns true if a part of a bound is `null` or `undefined`. */
@@ -47,6 +52,20 @@ export function hasMissingPart({ from, prefix, to }: AnyRange): boolean {
   return [prefix, from, to].some((bound) =>
     Array.isArray(bound) && bound.findIndex(isMissing) >= 0
   );
+}
+
+/** @throws {TypeError | RangeError} If an option is unknown or invalid. */
+export function readRange<Range extends AnyRange>(
+  range: Range,
+  index?: Index,
+  shape: CallShape<AnyRange> = OPTIONS,
+): Range {
+  const action = describeAction(index);
+  try {
+    return checkOptions(action, range, shape);
+  } catch (error) {
+    throw withSummary(error, `${action}: an option is unknown or invalid`);
+  }
 }
 
 /** The rows of one range, for one call of a method. */
@@ -68,6 +87,7 @@ export class Selection {
   readonly #limit: number;
 
   /**
+   * @param range A result of {@linkcode readRange}.
    * @param encode Returns the intervals of sort keys, in ascending order.
    * @param resume Returns the sort key that `after` stands for, if there is
    * one. If `resume` is given, `after` is a cursor. Otherwise, `after` is a
@@ -84,11 +104,6 @@ export class Selection {
   ) {
     const { index } = types;
     const action = describeAction(index);
-    try {
-      checkOptions(action, range, OPTIONS);
-    } catch (error) {
-      throw withSummary(error, `${action}: an option is unknown or invalid`);
-    }
     this.#rows = rows;
     this.#index = index;
     this.#reverse = range.reverse ?? false;
@@ -101,7 +116,7 @@ export class Selection {
     const { from, prefix, to } = range;
     const bounds = resume ? { from, prefix, to } : range;
     this.#types = types;
-    this.#bounds = isVoid ? {} : resume ? bounds : { ...bounds };
+    this.#bounds = isVoid ? {} : bounds;
     this.#cursorKey = resume && !index ? range.after : undefined;
     if (!index && mixesShapes(bounds)) {
       throw usageError(
@@ -162,19 +177,22 @@ export class Selection {
 
   /** @param toAfter Turns the last entry of a page into the `after` of the next. */
   page<Key, Row, After>(
+    options: PageOptions,
     toAfter: (entry: string) => After,
   ): Page<Key, Row, After> {
-    const index = this.#index;
+    const action = describeAction(this.#index);
     if (this.#limit === 0) {
+      const message =
+        `${action}: the limit of a page is 0, expected at least 1`;
+      throw usageError(message, RangeError);
+    }
+    if (options.allowPartial && options.offset !== undefined) {
       throw usageError(
-        `${
-          describeAction(index)
-        }: the limit of a page is 0, expected at least 1`,
-        RangeError,
+        `${action}: \`allowPartial\` excludes \`offset\`, which would skip the rows that a short page leaves out. Pass \`next\` as \`after\` instead`,
       );
     }
     const rows = this.#rows();
-    const { add, encoded, entries } = rows.openPage();
+    const { add, encoded, entries } = rows.openPage(options);
     const last = this.#fillPage(rows, add);
     const page =
       (encoded.length > 0 ? createLazyPage(encoded) : { entries }) as Page<

@@ -26,9 +26,16 @@ import {
 import { usageError } from "../store/usage_errors.ts";
 import { BoundTypes } from "./bound_types.ts";
 import type { CursorKey } from "./cursor_key.ts";
-import type { Page } from "./page.ts";
+import type { Page, PageOptions } from "./page.ts";
 import type { TableSchemas } from "./row_schema.ts";
-import { hasMissingPart, readEntry, readRow, Selection } from "./selection.ts";
+import {
+  hasMissingPart,
+  PAGE_OPTIONS,
+  readEntry,
+  readRange,
+  readRow,
+  Selection,
+} from "./selection.ts";
 import {
   type IndexDefinition,
   type IndexValues,
@@ -273,6 +280,7 @@ export class Table<
    * all rows.
    */
   deleteRange(range: KeyRange<Key>): number {
+    range = readRange(range);
     const selection = this.#select(range, "write");
     if (isUnbounded(range)) {
       throw usageError(
@@ -319,14 +327,14 @@ export class Table<
   }
 
   /**
-   * Returns up to `limit` entries of a range. If more follow, `next` is the last
-   * key of the page: pass it as `after`, with the same range and no `offset`, to
-   * continue. Compare it with `undefined`, because `0` and `""` are keys too.
+   * Returns `limit` entries of a range, or all that remain. If more follow, `next`
+   * is the last key of the page: pass it as `after`, with the same range and no
+   * `offset`, to continue. Compare it with `undefined`, because `0` and `""` are
+   * keys too.
    *
-   * A page ends early if more rows would bring the call near its limit of size or
-   * work, so only a missing `next` marks the end. If the range has any rows, the
-   * page has at least one. To get all `limit` rows or fail, use
-   * {@linkcode Table.entries}.
+   * If the rows exceed a limit of the call, it fails with `tooLarge`. With
+   * `allowPartial`, the page ends early instead, so only a missing `next` marks
+   * the end.
    *
    * `next` discloses that key, even if your query leaves its row out. The `next`
    * of an index is encrypted.
@@ -352,14 +360,15 @@ export class Table<
    * });
    * ```
    */
-  page(range: CursorRange<Key> = {}): Page<Key, Row> {
+  page(range: CursorRange<Key> & PageOptions = {}): Page<Key, Row> {
+    range = readRange(range, undefined, PAGE_OPTIONS);
     const rows = () => this.#rows("read");
     const encode = () => {
       const { from, prefix, to }: AnyRange = range;
       return [toBounds({ from, prefix, to })];
     };
     return new Selection(rows, range, this.#types, encode, tryEncodeKey)
-      .page((key) => decodeKey(key) as Key);
+      .page(range, (key) => decodeKey(key) as Key);
   }
 
   /** Like {@linkcode Table.entries}, but does not read the rows. */
@@ -379,6 +388,7 @@ export class Table<
 
   #select(range: AnyRange, access: "read" | "write" = "read"): Selection {
     const rows = () => this.#rows(access);
+    range = readRange(range);
     return new Selection(rows, range, this.#types, () => [toBounds(range)]);
   }
 

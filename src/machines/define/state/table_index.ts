@@ -20,14 +20,20 @@ import {
 import { usageError } from "../store/usage_errors.ts";
 import type { BoundTypes } from "./bound_types.ts";
 import type { CursorKey } from "./cursor_key.ts";
-import type { Page } from "./page.ts";
+import type { Page, PageOptions } from "./page.ts";
 import {
   decryptPosition,
   encryptPosition,
   parsePlainPosition,
   type PositionScope,
 } from "./position.ts";
-import { readEntry, readRow, Selection } from "./selection.ts";
+import {
+  PAGE_OPTIONS,
+  readEntry,
+  readRange,
+  readRow,
+  Selection,
+} from "./selection.ts";
 import type { Rows } from "./transaction.ts";
 
 /** @internal */
@@ -161,9 +167,8 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
   }
 
   /**
-   * Returns up to `limit` entries of a range. If more follow, `next` is URL-safe
-   * text: pass it as `after`, with the same range and no `offset`, to continue.
-   * Like {@linkcode Table.page}, it ends early to stay within the call's limits.
+   * Like {@linkcode Table.page}, but `next` is URL-safe text: pass it as `after`,
+   * with the same range and no `offset`, to continue.
    *
    * `next` is encrypted, so it discloses neither the indexed values nor the key.
    *
@@ -175,9 +180,10 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
    * @throws {RangeError} If `limit` is 0.
    */
   page(
-    range: CursorRange<Present<Values>, string> = {},
+    range: CursorRange<Present<Values>, string> & PageOptions = {},
   ): Page<Key, Row, string> {
-    return this.#select(range).page((entry) => {
+    range = readRange(range, this.#index, PAGE_OPTIONS);
+    return this.#selectChecked(range).page(range, (entry) => {
       const { prefix, scope, key: [secret] } = this.#prepareCursor(range);
       return encryptPosition(secret, scope, entry.slice(prefix.length));
     });
@@ -196,6 +202,10 @@ export class TableIndex<Key, Row, Values extends readonly unknown[]> {
   }
 
   #select(range: AnyRange): Selection {
+    return this.#selectChecked(readRange(range, this.#index));
+  }
+
+  #selectChecked(range: AnyRange): Selection {
     const index = this.#index;
     const encode = () => toIntervals(index, range);
     const resume = (after: unknown) => {

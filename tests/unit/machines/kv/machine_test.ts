@@ -420,6 +420,19 @@ describe("KvMachine list", () => {
     assertEquals(keys(machine, { maxBytes: 101, after: "b" }), ["c"]);
   });
 
+  it("returns `limit` items or all that remain, or fails", () => {
+    const machine = new KvMachine();
+    const all = Array.from({ length: 20 }, (_, at) => `${at + 10}`);
+    for (const key of all) run(machine, put(key, "x".repeat(1_000_000)));
+    for (const limit of [1, 2, 16]) {
+      assertEquals(keys(machine, { limit }), all.slice(0, limit));
+    }
+    assertEquals(keys(machine, { limit: 100, after: "13" }), all.slice(4));
+    const tooMany = () => list(machine, { limit: 17 });
+    assertEquals(assertThrows(tooMany, RaftError, "maxBytes").code, "tooLarge");
+    assertEquals(list(machine, { limit: 17, maxBytes: 3e6 }).next, "11");
+  });
+
   it("returns at most 100 items and 1 MiB by default", () => {
     const machine = new KvMachine();
     for (let at = 0; at < 150; at++) {

@@ -1,4 +1,4 @@
-/** `page()` ends early instead of failing its call, and only if it has to. */
+/** `page()` is full or fails. With `allowPartial`, it ends early if it has to. */
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import * as fc from "fast-check";
@@ -33,10 +33,16 @@ const run = ({ rows }: { rows: unknown }) => work(rows as Rows);
 const handlers = { state, commands: { run: { run } }, queries: { read: run } };
 const newMachine = defineMachine(handlers);
 
+const PARTIAL = { allowPartial: true } as const;
+
 function readPage(rows: Rows, { isIndex, ...range }: Scan, after?: unknown) {
   return isIndex
-    ? rows.index("byRank").page({ ...range, after: after as string })
-    : rows.page({ ...range, after: after as number });
+    ? rows.index("byRank").page({
+      ...PARTIAL,
+      ...range,
+      after: after as string,
+    })
+    : rows.page({ ...PARTIAL, ...range, after: after as number });
 }
 
 /** The index has the reverse order of the keys. */
@@ -82,7 +88,7 @@ const rewrite: Use = (page) => {
   return page;
 };
 
-describe("A page of large rows", () => {
+describe("A partial page of large rows", () => {
   it("fits in a query and in a command, and a walk returns each row once", async () => {
     await property(
       fc.property(bodies, scan, (bodies, scan) => {
@@ -137,10 +143,10 @@ describe("A page of large rows", () => {
   it("leaves room for more pages, and alone causes no warning", () => {
     for (const body of [text(600_000), Array(5_000).fill(0)]) {
       const leader = startWith(Array(32).fill(body));
-      work = (rows) => rows.page();
+      work = (rows) => rows.page(PARTIAL);
       leader.ask("read");
       assert.deepEqual(leader.problems, []);
-      work = (rows) => Array.from({ length: 5 }, () => rows.page());
+      work = (rows) => Array.from({ length: 5 }, () => rows.page(PARTIAL));
       assert.equal((leader.ask("read") as Result[]).length, 5);
     }
   });
@@ -149,14 +155,14 @@ describe("A page of large rows", () => {
     const leader = startWith(Array(40).fill(Array(1_000).fill(0)));
     work = (rows) => {
       for (let count = 0; count < 210_000; count++) rows.has(-1);
-      return rows.page();
+      return rows.page(PARTIAL);
     };
     assert.notEqual((leader.ask("read") as Result).next, undefined);
   });
 
   it("has one row if that is as large as an entry allows", () => {
     const leader = startWith(Array(3).fill(new Uint8Array(8_300_000)));
-    work = (rows) => rows.page();
+    work = (rows) => rows.page(PARTIAL);
     for (const page of [leader.ask("read"), leader.call("run")] as Result[]) {
       assert.deepEqual([page.entries.length, page.next], [1, 0]);
     }
@@ -166,10 +172,10 @@ describe("A page of large rows", () => {
     const leader = startWith(Array(30).fill(""));
     work = (rows) => {
       for (const row of rows.values()) row.body = text(600_000);
-      const { next } = rows.page();
+      const { next } = rows.page(PARTIAL);
       // Until the handler returns, a row need not be plain data.
       for (const row of rows.values()) row.body = () => {};
-      assert.equal(rows.page().entries.length, 30);
+      assert.equal(rows.page(PARTIAL).entries.length, 30);
       for (const row of rows.values()) row.body = "";
       return next;
     };
@@ -180,11 +186,11 @@ describe("A page of large rows", () => {
       migrations: { 2: { rows: (row: Row) => ({ ...row, body: text(6e5) }) } },
     }));
     assert.equal(leader.check(), undefined);
-    work = (rows) => rows.page();
+    work = (rows) => rows.page(PARTIAL);
     assert.equal((leader.ask("read") as Result).next, 11);
     assert.equal((leader.call("run") as Result).next, 5);
     // Reading a converted row does not write it.
-    work = (rows) => void rows.page();
+    work = (rows) => void rows.page(PARTIAL);
     leader.call("run");
     assert(present(leader.log.at(-1)).length < 1_000);
   });
@@ -205,23 +211,103 @@ describe("A page of large rows", () => {
   });
 });
 
-describe("A page of ordinary rows", () => {
+describe("A partial page of ordinary rows", () => {
   const leader = startWith(Array(1_500).fill([text(1_000), 1, 2, 3]), 500);
 
   it("is full", () => {
-    work = (rows) => rewrite(rows.page({ limit: 1_000 })).entries.length;
+    work = (rows) =>
+      rewrite(rows.page({ ...PARTIAL, limit: 1_000 })).entries.length;
     assert.equal(leader.call("run"), 1_000);
-    work = (rows) => rows.page().entries.length;
+    work = (rows) => rows.page(PARTIAL).entries.length;
     assert.equal(leader.ask("read"), 1_500);
   });
 
   it("is full after more pages than the call could return", () => {
     work = (rows) => {
       for (let count = 0; count < 600; count++) {
-        assert.equal(rows.page({ limit: 20 }).entries.length, 20);
+        assert.equal(rows.page({ ...PARTIAL, limit: 20 }).entries.length, 20);
       }
     };
     leader.ask("read");
     leader.call("run");
+  });
+});
+
+describe("A page without allowPartial", () => {
+  const viewOf = (rows: Rows, { isIndex }: Scan) =>
+    isIndex ? rows.index("byRank") : rows;
+  const keysOf = (page: unknown) =>
+    (page as Result).entries.map(([key]) => key);
+
+  it("has `limit` rows or all that remain, or fails where `entries` does", async () => {
+    const cut = fc.record({ offset: fc.nat(9), limit: fc.nat(39) });
+    await property(
+      fc.property(bodies, scan, cut, (bodies, scan, { offset, limit }) => {
+        const leader = startWith(bodies);
+        const range = {
+          reverse: scan.reverse,
+          offset,
+          limit: limit || undefined,
+        };
+        const rest = listKeys(bodies.length, scan).slice(offset);
+        const keys = rest.slice(0, range.limit);
+        for (
+          const call of [() => leader.ask("read"), () => leader.call("run")]
+        ) {
+          work = (rows) => viewOf(rows, scan).page(range);
+          let page: Result;
+          try {
+            page = call() as Result;
+          } catch (error) {
+            assert.match(String(error), /allowPartial/);
+            work = (rows) => [...viewOf(rows, scan).entries(range)];
+            assert.throws(call, { code: "tooLarge" });
+            continue;
+          }
+          assert.deepEqual(keysOf(page), keys);
+          assert.equal(page.next !== undefined, keys.length < rest.length);
+        }
+      }),
+      6,
+    );
+  });
+
+  it("lets an export read 6,000 rows of 20 columns by offset", () => {
+    const leader = startWith(Array(6_000).fill(Array(20).fill("cell")), 1_000);
+    const keys = [0, 3_000].flatMap((offset) => {
+      work = (rows) => rows.page({ offset, limit: 3_000 });
+      return keysOf(leader.ask("read"));
+    });
+    assert.deepEqual(keys, listKeys(6_000, {}));
+  });
+
+  it("suggests allowPartial at each limit of a call", () => {
+    const refusal = { code: "tooLarge", message: /allowPartial: true/ };
+    for (const body of [text(1e6), Array(3_000).fill(0), Array(2e4).fill(0)]) {
+      const leader = startWith(Array(20).fill(body));
+      work = (rows) => rows.page();
+      assert.throws(() => leader.call("run"), refusal);
+      work = (rows) => Array(3).fill(rows.page());
+      assert.throws(() => leader.ask("read"), refusal);
+    }
+    const leader = startWith(Array(20).fill(text(1e6)));
+    work = (rows) => void rewrite(rows.page());
+    assert.throws(() => leader.call("run"), refusal);
+  });
+
+  it("is the only kind that takes an offset, and other scans are never partial", () => {
+    const leader = startWith([""]);
+    work = (rows) => {
+      for (const view of [rows, rows.index("byRank")]) {
+        // @ts-expect-error The types exclude it too.
+        assert.throws(() => view.page({ ...PARTIAL, offset: 0 }), /excludes/);
+        assert.throws(() => view.entries(PARTIAL as never), /no option/);
+        assert.deepEqual(
+          keysOf(view.page({ allowPartial: false, offset: 1 })),
+          [],
+        );
+      }
+    };
+    leader.ask("read");
   });
 });
