@@ -112,14 +112,12 @@ const jsonParsers: readonly string[] = [
   "src/sqlite/whole_text.ts",
 ];
 
-/** The only files that may use the options as given: their schemas clean nothing. */
-const optionCheckers: readonly string[] = [
-  "src/codec/options.ts",
-  "src/rpc/client/mod.ts",
-  "src/simulator/shrink.ts",
-  "src/sqlite/mod.ts",
-  "src/workers/worker.ts",
-];
+/** Functions that read options, and the position of those among the arguments. */
+const optionsArgument: ReadonlyMap<string, number> = new Map([
+  ["checkOptions", 1],
+  ["copyOptions", 0],
+  ["parseOptions", 2],
+]);
 
 type FunctionNode =
   | Deno.lint.ArrowFunctionExpression
@@ -145,6 +143,7 @@ const plugin: Deno.lint.Plugin = {
     "no-top-level-hook": { create: noTopLevelHook },
     "no-ts-private": { create: noTsPrivate },
     "one-reader": { create: oneReader },
+    "options-read-once": { create: optionsReadOnce },
     "plain-suite": { create: plainSuite },
   },
 };
@@ -437,13 +436,6 @@ function oneReader(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
         const message = "Use parseJsonText, which loses no number or field";
         context.report({ node, message });
       }
-      const isDiscarded = isNamed(node.callee, "parseOptions") &&
-        node.parent.type === "ExpressionStatement" &&
-        node.arguments.some((one) => /^(given|options)$/.test(textOf(one)));
-      if (isDiscarded && !isUnder(context, optionCheckers)) {
-        const message = "Use the result of parseOptions, which is cleaned";
-        context.report({ node, message });
-      }
     },
     Literal(node) {
       if (!/\\\/[+*]?\$\/\w*$/.test(textOf(node))) return;
@@ -487,6 +479,44 @@ function noTopLevelHook(context: Deno.lint.RuleContext): Deno.lint.LintVisitor {
       if (isInFunction(context, node)) return;
       const message =
         "Move this hook into describe(), or it runs for other files too";
+      context.report({ node, message });
+    },
+  };
+}
+
+/** A function that checks or copies options must use only their copy afterwards. */
+function optionsReadOnce(
+  context: Deno.lint.RuleContext,
+): Deno.lint.LintVisitor {
+  if (!isLibrary(context) || isUnder(context, ["src/codec/options.ts"])) {
+    return {};
+  }
+  /** The names of the originals, and the ranges in which they are off limits. */
+  const originals: { name: string; from: number; to: number }[] = [];
+  const copies: typeof originals = [];
+  const covers = (node: Deno.lint.Identifier) => (one: (typeof originals)[0]) =>
+    one.name === node.name && node.range[0] >= one.from &&
+    node.range[0] < one.to;
+  return {
+    CallExpression(node) {
+      if (node.callee.type !== "Identifier") return;
+      const given = node.arguments[optionsArgument.get(node.callee.name) ?? -1];
+      if (given?.type !== "Identifier" || copies.some(covers(given))) return;
+      const { parent } = node;
+      const owner = context.sourceCode.getAncestors(node)
+        .findLast(({ type }) => /^(Arrow)?Function/.test(type));
+      const isReplaced = parent.type === "AssignmentExpression" &&
+        isNamed(parent.left, given.name);
+      const to = owner?.range[1] ?? 0;
+      (isReplaced ? copies : originals).push({
+        name: given.name,
+        from: node.range[1],
+        to,
+      });
+    },
+    Identifier(node) {
+      if (isPropertyName(node) || !originals.some(covers(node))) return;
+      const message = "Read these options only through their copy";
       context.report({ node, message });
     },
   };

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { copyOptions, text } from "../codec/options.ts";
 import { lookup } from "node:dns/promises";
 import {
   describeBadAddress,
@@ -18,7 +19,11 @@ import { formatCommandLine } from "../util/quote_words.ts";
 import { createApp } from "./app.ts";
 import { Connections } from "./http/listener/connections.ts";
 import { startListener } from "./http/listener/listen.ts";
-import { type AdminOptions, parseAdminOptions } from "./options.ts";
+import {
+  ADMIN_OPTIONS,
+  type AdminOptions,
+  parseAdminOptions,
+} from "./options.ts";
 import { createTokenFile, type TokenFile } from "./token_file.ts";
 
 /** The option `admin` of `startMember`. */
@@ -46,12 +51,14 @@ const MAX_CONNECTIONS = 256;
  * @throws {TypeError | RangeError} If an option is wrong.
  */
 export function prepareServer(
-  { listen: given, ...options }: AdminServerOptions,
+  admin: AdminServerOptions,
   { directory, group }: {
     readonly directory?: string | undefined;
     readonly group: number;
   },
 ): (host: GroupHost) => Promise<() => Promise<void>> {
+  const shape = { ...ADMIN_OPTIONS.shape, listen: text() };
+  const { listen: given, ...options } = copyOptions(admin, shape);
   const settings = parseAdminOptions({ ...options, group });
   const where = parseHostPort(`${given}`.trim());
   if (where?.port === 0) {

@@ -4,7 +4,12 @@
  * @module
  */
 import * as z from "zod/mini";
-import { callback, ofType, parseOptions } from "../codec/options.ts";
+import {
+  callback,
+  copyOptions,
+  ofType,
+  parseOptions,
+} from "../codec/options.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { LocalHost } from "../host/local_host.ts";
 import type { GroupFor } from "../host/raft_group.ts";
@@ -116,6 +121,7 @@ export async function startCatalog<
   if (!(host instanceof LocalHost)) {
     throw new TypeError(`${action}: the host must come from RaftHost.start()`);
   }
+  options = copyOptions(options, OPTIONS.shape);
   const { limits: { timeoutMs } } = parseOptions(action, OPTIONS, options);
   host.directory.expectCatalog();
   const stored = host.groups();

@@ -12,7 +12,7 @@ import {
   describeFound,
   describeValue,
 } from "../util/describe_value.ts";
-import { isObject } from "../util/is_object.ts";
+import { isObject, isRecord } from "../util/is_object.ts";
 import { nameOption, phrase, phraseError, type Words } from "../util/phrase.ts";
 import { isUtf8Text, UTF8_TEXT } from "../util/utf8_text.ts";
 
@@ -141,8 +141,8 @@ export function withMethods<T>(
 }
 
 /**
- * Returns a copy of the options with the defaults filled in. Use only that copy: the
- * original may change, and spreading it would lose getters and inherited options.
+ * Returns a copy of the options with the defaults filled in. It reads them as
+ * {@linkcode copyOptions} does, so use only the copy.
  *
  * @param action Start of the error message, such as "Cannot start a host".
  * @throws {TypeError} If an option is unknown, missing or of the wrong type.
@@ -154,7 +154,7 @@ export function parseOptions<Schema extends z.ZodMiniType>(
   options: unknown,
   foreign?: ForeignOptions,
 ): z.output<Schema> {
-  const parsed = schema.safeParse(options, {
+  const parsed = schema.safeParse(copyOption(options, schema), {
     error: expectation,
     reportInput: true,
     // Most schemas run once, so compiling them would not pay off.
@@ -184,30 +184,60 @@ export function checkOptions<Options extends object>(
   options: Options,
   shape: Readonly<Record<string, z.ZodMiniType>>,
 ): Options {
-  const parse = (given: unknown) => {
+  if (typeof options !== "object" || options === null) {
+    parseOptions(action, z.strictObject(shape), options);
+  }
+  const copy = copyOptions(options, shape);
+  for (const name of Object.keys(copy)) {
+    const value: unknown = Reflect.get(copy, name);
+    const schema = Object.hasOwn(shape, name) ? shape[name] : undefined;
+    if (value === undefined || schema?.safeParse(value).success) continue;
     // `z.partial` would make a client's bundle larger.
     const optional = Object.fromEntries(
       Object.entries(shape).map(([key, one]) => [key, z.optional(one)]),
     );
-    return parseOptions(action, z.strictObject(optional), given);
-  };
-  if (typeof options !== "object" || options === null) parse(options);
-  for (const name in options) {
-    if (!Object.hasOwn(shape, name) && options[name] !== undefined) {
-      parse({ [name]: null });
-    }
+    parseOptions(action, z.strictObject(optional), { [name]: value });
   }
-  const copy: Record<string, unknown> = {};
+  return copy;
+}
+
+/**
+ * Reads each option once into a plain object, at every level of the schemas. Unlike
+ * spreading, it finds getters and inherited options. It validates nothing, and
+ * keeps unknown options for the function that will refuse them.
+ */
+export function copyOptions<Options>(
+  options: Options,
+  shape: z.core.$ZodShape,
+): Options {
+  // A remote caller may send bytes, each of which would become a property.
+  if (!isRecord(options) || ArrayBuffer.isView(options)) return options;
+  const copy: Record<string, unknown> = { ...options };
+  for (const name in options) {
+    if (!Object.hasOwn(copy, name)) copy[name] = options[name];
+  }
   for (const name of Object.keys(shape)) {
-    const value: unknown = Reflect.get(options, name);
-    if (value !== undefined) {
-      const parsed = shape[name]?.safeParse(value);
-      copy[name] = parsed?.success
-        ? parsed.data
-        : parse({ [name]: value })[name];
-    } else if (name in options) copy[name] = undefined;
+    const value = Object.hasOwn(copy, name) ? copy[name] : options[name];
+    if (value === undefined && !(name in options)) continue;
+    copy[name] = copyOption(value, shape[name]);
   }
   return copy as Options;
+}
+
+function copyOption(value: unknown, schema?: z.core.$ZodType): unknown {
+  if (!isObject(value) || schema === undefined) return value;
+  const { def } = (schema as z.core.$ZodTypes)._zod;
+  if (def.type === "object") return copyOptions(value, def.shape);
+  if (def.type === "union") {
+    return def.options.reduce<unknown>(copyOption, value);
+  }
+  if (def.type === "pipe") {
+    return [def.in, def.out].reduce<unknown>(copyOption, value);
+  }
+  if (def.type === "array" && Array.isArray(value)) {
+    return value.map((item) => copyOption(item, def.element));
+  }
+  return "innerType" in def ? copyOption(value, def.innerType) : value;
 }
 
 /**

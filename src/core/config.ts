@@ -227,7 +227,14 @@ const SWITCHES = [
  * each other.
  */
 export function resolveConfig(overrides: ConfigOverrides): CoreConfig {
-  const config = { ...DEFAULT_CONFIG, ...overrides };
+  const config = { ...DEFAULT_CONFIG };
+  for (const name of Object.keys(config)) {
+    // Unlike spreading, this finds getters and inherited options.
+    const value: unknown = Reflect.get(overrides, name);
+    if (value !== undefined || name in overrides) {
+      Reflect.set(config, name, value);
+    }
+  }
   for (const name of Object.keys(overrides)) {
     if (Object.hasOwn(DEFAULT_CONFIG, name)) continue;
     throw new TypeError(

@@ -142,7 +142,8 @@ class DurableCalls {
     call: NamedCall,
     options: RemoteCommandOptions = {},
   ): Promise<unknown> => {
-    const calls = [this.#copy(toCommand(call, options), "notAppended")];
+    [call, options] = toCommand(call, options);
+    const calls = [this.#copy(call, "notAppended")];
     // A batch is never cut before its first call.
     const { result: [outcome] } = await this.#writeOnce<[CallOutcome]>(
       this.#toWait(options),
@@ -159,7 +160,7 @@ class DurableCalls {
     given: unknown,
     options: DurableWriteOptions = {},
   ): Promise<Committed<R>> => {
-    checkOptions("Cannot propose", options, WRITE_OPTIONS);
+    options = checkOptions("Cannot propose", options, WRITE_OPTIONS);
     const { client, sequence } = options;
     const wait = this.#toWait(options);
     const command = this.#copy(given, "notAppended");
@@ -184,7 +185,7 @@ class DurableCalls {
     given: unknown,
     options: ReadOptions = {},
   ): Promise<A> => {
-    checkOptions("Cannot read", options, QUERY_OPTIONS);
+    options = checkOptions("Cannot read", options, QUERY_OPTIONS);
     const { consistency, minIndex } = options;
     const query = this.#copy(given);
     return await this.#call(
@@ -195,7 +196,7 @@ class DurableCalls {
   };
 
   readonly status = async (options: WaitOptions = {}): Promise<GroupStatus> => {
-    checkOptions("Cannot get the status", options, WAIT_OPTIONS);
+    options = checkOptions("Cannot get the status", options, WAIT_OPTIONS);
     return await this.#call("read", { type: "status" }, this.#toWait(options));
   };
 
@@ -203,7 +204,7 @@ class DurableCalls {
     member: string,
     options: WaitOptions = {},
   ): Promise<void> => {
-    checkOptions("Cannot remove a member", options, WAIT_OPTIONS);
+    options = checkOptions("Cannot remove a member", options, WAIT_OPTIONS);
     const wait = this.#toWait(options);
     const { members } = await this.#call<GroupStatus>(
       "prepare",

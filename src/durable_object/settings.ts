@@ -13,6 +13,7 @@ import {
 import type { WebSocketTransportOptions } from "../../transports/websocket/mod.ts";
 import {
   callback,
+  copyOptions,
   type OptionShape,
   parseOptions,
   text,
@@ -172,6 +173,7 @@ export function groupSettings(
   env: object,
 ): DurableSettings {
   const action = "Cannot configure a group of Durable Objects";
+  options = copyOptions(options, GROUP.shape);
   const { binding, machine, members, url, whileLeading, work } = parseOptions(
     action,
     GROUP,
@@ -219,9 +221,11 @@ export function witnessSettings(
   env: object,
 ): DurableSettings {
   const action = "Cannot configure a witness in a Durable Object";
+  const schema = witnessSchema();
+  options = copyOptions(options, schema.shape);
   const { address, binding, deployment, locationHint, members } = parseOptions(
     action,
-    witnessSchema(),
+    schema,
     options,
   );
   const [own, ...others] = members.filter((member) =>

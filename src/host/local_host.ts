@@ -102,7 +102,9 @@ const NEW_CLUSTER = z.object({
   ),
 });
 
-const DESTROY_OPTIONS: CallShape<DestroyOptions> = { wholeGroup: z.boolean() };
+export const DESTROY_OPTIONS: CallShape<DestroyOptions> = {
+  wholeGroup: z.boolean(),
+};
 
 /** The implementation of `RaftHost`. */
 export class LocalHost implements GroupHost {
@@ -236,7 +238,7 @@ export class LocalHost implements GroupHost {
   events(
     options: { readonly signal?: AbortSignal | undefined } = {},
   ): AsyncIterable<HostEvent> {
-    checkOptions("Cannot read events", options, EVENT_OPTIONS);
+    options = checkOptions("Cannot read events", options, EVENT_OPTIONS);
     return this.#engine.events.stream.iterable(options.signal);
   }
 
@@ -316,13 +318,14 @@ export class LocalHost implements GroupHost {
   async startGroup<C, R, Q = void, A = unknown, E = C>(
     options: GroupOptions<C, R, Q, A, E>,
   ): Promise<GroupFor<C, R, Q, A, E>> {
-    const settings = this.resolveSettings(parseGroupOptions(options));
+    const checked = parseGroupOptions(options);
+    const settings = this.resolveSettings(checked);
     if (this.directory.isReserved(settings.group)) {
       throw new RangeError(
         `Cannot start group ${settings.group}: this number is reserved for the catalog's groups. Use a lower one`,
       );
     }
-    return await this.startWithSettings(settings, options.machine);
+    return await this.startWithSettings(settings, checked.machine);
   }
 
   /** Like `startGroup`, but the group quiesces unless `tuning` turns that off. */
@@ -374,7 +377,7 @@ export class LocalHost implements GroupHost {
     options: DestroyOptions = {},
   ): Promise<void> {
     checkGroupId("Cannot destroy a group", group);
-    checkOptions("Cannot destroy a group", options, DESTROY_OPTIONS);
+    options = checkOptions("Cannot destroy a group", options, DESTROY_OPTIONS);
     await this.#groups.destroy(group, options);
   }
 
@@ -394,7 +397,7 @@ export class LocalHost implements GroupHost {
     data?: unknown,
     options: WaitOptions = {},
   ): Promise<unknown> {
-    checkOptions("Cannot send a request", options, WAIT_OPTIONS);
+    options = checkOptions("Cannot send a request", options, WAIT_OPTIONS);
     const { address } = parseOptions("Cannot send a request", PEER, {
       address: given,
     });

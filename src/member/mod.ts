@@ -32,7 +32,12 @@
 import * as z from "zod/mini";
 import type { TcpTransportOptions } from "../../transports/tcp/mod.ts";
 import type { AdminServerOptions } from "../admin/server.ts";
-import { ofType, type OptionShape, parseOptions } from "../codec/options.ts";
+import {
+  copyOptions,
+  ofType,
+  type OptionShape,
+  parseOptions,
+} from "../codec/options.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import type { Storage } from "../contracts/storage.ts";
@@ -254,6 +259,7 @@ type Settings = z.output<typeof OPTIONS>;
 export async function startMember<C, R, Q = void, A = unknown, E = C>(
   options: ServerMemberOptions<C, R, Q, A, E>,
 ): Promise<GroupFor<C, R, Q, A, E>> {
+  options = copyOptions(options, OPTIONS.shape);
   const settings = parseOptions(ACTION, OPTIONS, options, {
     owner: "the option `tcp`",
     names: ["insecure", "listen", "memberNames", "tls"],
@@ -351,11 +357,13 @@ async function createTransport(settings: Settings): Promise<Transport> {
     );
   }
   const { TcpTransport } = await import("../../transports/tcp/mod.ts");
+  const { TCP_OPTIONS } = await import("../../transports/tcp/options.ts");
+  const copy = copyOptions(tcp, TCP_OPTIONS.shape);
   // The transport refuses `secret: undefined`, which usually comes from a
   // missing environment variable. Only `insecure` makes the secret optional.
   const isOmitted = !("secret" in settings) ||
-    secret === undefined && tcp?.insecure === true;
-  return new TcpTransport(isOmitted ? tcp : { ...tcp, secret });
+    secret === undefined && copy?.insecure === true;
+  return new TcpTransport(isOmitted ? copy : { ...copy, secret });
 }
 
 /** @throws {RangeError} If other options keep the member from restoring. */

@@ -5,7 +5,11 @@
  * @module
  */
 import * as z from "zod/mini";
-import { type OptionShape, parseOptions } from "../codec/options.ts";
+import {
+  copyOptions,
+  type OptionShape,
+  parseOptions,
+} from "../codec/options.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import { keepGuard } from "../host/initial_members.ts";
 import type { GroupOptions, RaftHostOptions } from "../host/options.ts";
@@ -101,6 +105,7 @@ const OPTIONS = z.strictObject(MEMBER_OPTIONS);
 export async function startCustomMember<C, R, Q = void, A = unknown, E = C>(
   options: MemberOptions<C, R, Q, A, E>,
 ): Promise<GroupFor<C, R, Q, A, E>> {
+  options = copyOptions(options, MEMBER_OPTIONS);
   const settings = parseOptions("Cannot start a member", OPTIONS, options);
   return await startWithParts(keepGuard(options, settings), options.machine);
 }

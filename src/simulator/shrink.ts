@@ -73,7 +73,7 @@ const DEFAULT_MAX_RUNS = 400;
 export async function shrink(
   options: ShrinkOptions,
 ): Promise<ShrinkResult | undefined> {
-  parseOptions("Cannot shrink", OPTIONS, options);
+  options = parseOptions("Cannot shrink", OPTIONS, options);
   const first = await options.run(options.overrides ?? {});
   return first.failure === undefined
     ? undefined

@@ -125,7 +125,7 @@ class Handle implements Transaction {
     values?: SqlValues,
     options: RunOptions = {},
   ): Promise<RunResult<T>> {
-    checkOptions("Cannot run the statement", options, RUN);
+    options = checkOptions("Cannot run the statement", options, RUN);
     const [result] = await this.#write([parseStatement(sql, values)], options);
     return toRunResult(result as RawResult, options);
   }
@@ -152,7 +152,7 @@ class Handle implements Transaction {
     options: RunOptions = {},
   ): Promise<RunResult<T>[]> {
     const action = "Cannot run the batch";
-    checkOptions(action, options, RUN);
+    options = checkOptions(action, options, RUN);
     if (!Array.isArray(statements) || !statements.every(Array.isArray)) {
       throw new TypeError(`${action}: it must be an array of [sql, values]`);
     }
@@ -169,7 +169,7 @@ class Handle implements Transaction {
         "Cannot run a script with values. Use run() or batch()",
       );
     }
-    checkOptions("Cannot run the script", options, WRITE);
+    options = checkOptions("Cannot run the script", options, WRITE);
     await this.#write(parseScript(script), options);
   }
 
@@ -178,7 +178,7 @@ class Handle implements Transaction {
     options: TransactionOptions = {},
   ): Promise<T> {
     const action = "Cannot run the transaction";
-    checkOptions(action, options, TRANSACTION);
+    options = checkOptions(action, options, TRANSACTION);
     const context = this.#context;
     const enter = (scope: Scope) => callback(new Handle(context, scope));
     if (this.#scope) return await this.#scope.nest(enter, options);
@@ -224,7 +224,7 @@ class Handle implements Transaction {
     options: QueryOptions,
     extent: Extent,
   ): Promise<T[]> {
-    checkOptions("Cannot run the query", options, QUERY);
+    options = checkOptions("Cannot run the query", options, QUERY);
     const { arrays, ...read } = options;
     const [text, positional, named] = parseStatement(sql, values);
     const statement: Statement = [text, positional, named, extent];
@@ -259,14 +259,14 @@ class MemberDatabase extends Handle implements Database {
     scripts: readonly string[] | readonly DrizzleMigration[],
     options: ExecOptions = {},
   ): Promise<void> {
-    checkOptions("Cannot migrate", options, WRITE);
+    options = checkOptions("Cannot migrate", options, WRITE);
     await withCallerStack(
       migrate(this.#context, scripts, withLongTimeout(options)),
     );
   }
 
   async vacuum(options: WaitOptions = {}): Promise<void> {
-    checkOptions("Cannot vacuum", options, WAIT_OPTIONS);
+    options = checkOptions("Cannot vacuum", options, WAIT_OPTIONS);
     await vacuum(this.#context, options);
   }
 

@@ -29,8 +29,15 @@ import { DatabaseSync } from "node:sqlite";
 import * as z from "zod/mini";
 import { resolveDataPath } from "../../storage/node/data_path.ts";
 import { PATH } from "../codec/kinds/path.ts";
-import { callback, parseOptions, wholeNumber } from "../codec/options.ts";
+import {
+  callback,
+  type CallShape,
+  copyOptions,
+  parseOptions,
+  wholeNumber,
+} from "../codec/options.ts";
 import { startMember } from "../member/mod.ts";
+import { MEMBER_OPTIONS } from "../member/start_member.ts";
 import { runDetached } from "../util/async_context.ts";
 import { systemClock } from "../util/clock.ts";
 import { noop } from "../util/tasks.ts";
@@ -63,6 +70,15 @@ const OPTIONS = z.object({
     maxEntryBytes: z.optional(wholeNumber(16 << 10)),
   })),
 });
+
+const ALL_OPTIONS: CallShape<DatabaseOptions> = {
+  ...OPTIONS.shape,
+  ...MEMBER_OPTIONS,
+  admin: z.unknown(),
+  recovery: z.unknown(),
+  secret: z.unknown(),
+  tcp: z.unknown(),
+};
 
 /**
  * Starts this process's member of a replicated SQLite database. It bootstraps,
@@ -103,6 +119,7 @@ const OPTIONS = z.object({
 export async function openDatabase(
   options: DatabaseOptions,
 ): Promise<Database> {
+  options = copyOptions(options, ALL_OPTIONS);
   parseOptions("Cannot open the database", OPTIONS, options);
   const { extensions, importFrom, setup, turnMs = 200, ...member } = options;
   const { clock = systemClock(), directory, limits, signal, transport } =

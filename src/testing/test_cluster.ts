@@ -6,7 +6,12 @@
 import * as z from "zod/mini";
 import { MemoryStorage } from "../../storage/memory.ts";
 import { MemoryNetwork } from "../../transports/memory.ts";
-import { callback, parseOptions, wholeNumber } from "../codec/options.ts";
+import {
+  callback,
+  copyOptions,
+  parseOptions,
+  wholeNumber,
+} from "../codec/options.ts";
 import { RaftError } from "../contracts/errors.ts";
 import {
   type DefinedHooks,
@@ -24,6 +29,7 @@ import { LocalGroup } from "../host/local_group.ts";
 import type { GroupOf, RaftGroup } from "../host/raft_group.ts";
 import { checkMachine } from "../host/settings.ts";
 import {
+  MEMBER_OPTIONS,
   type MemberOptions,
   startCustomMember,
 } from "../member/start_member.ts";
@@ -165,6 +171,7 @@ export async function startTestCluster<NewMachine extends () => unknown>(
   newMachine: NewMachine,
   options: TestClusterOptions = {},
 ): Promise<TestCluster<NewMachine>> {
+  options = copyOptions(options, { ...OPTIONS.shape, ...MEMBER_OPTIONS });
   const settings = parseOptions(ACTION, OPTIONS, options);
   const cluster = new VirtualCluster<NewMachine>(settings);
   try {

@@ -3,6 +3,8 @@
  *
  * @module
  */
+import { DESTROY_OPTIONS } from "../host/local_host.ts";
+import { copyOptions } from "../codec/options.ts";
 import { DEFAULT_CONFIG } from "../core/config.ts";
 import type { GroupId } from "../core/types.ts";
 import { envelopesBytes } from "../contracts/envelopes.ts";
@@ -156,7 +158,10 @@ export class GroupThread {
   }
 
   async destroyGroup(group: GroupId, options: DestroyOptions): Promise<void> {
-    await this.rpc.call("destroyGroup", [group, options]);
+    await this.rpc.call("destroyGroup", [
+      group,
+      copyOptions(options, DESTROY_OPTIONS),
+    ]);
     this.groups.delete(group);
     this.#purged = undefined;
   }

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { checkOptions } from "../codec/options.ts";
+import { type CallShape, checkOptions, copyOptions } from "../codec/options.ts";
 import { LAST_BACKUP, type LastBackup } from "../contracts/host_metrics.ts";
 import { DEFAULT_CONFIG } from "../core/config.ts";
 import { unlessAborted } from "../util/aborts.ts";
@@ -22,13 +22,27 @@ import {
 } from "../contracts/errors.ts";
 import type { Reply } from "../contracts/named_calls.ts";
 import { ELECTION_MS } from "../host/access.ts";
-import type { Admission, Newcomer } from "../host/membership/admission.ts";
-import type {
-  MembershipChange,
-  MembershipOptions,
+import {
+  type Admission,
+  NEWCOMER,
+  type Newcomer,
+} from "../host/membership/admission.ts";
+import {
+  MEMBERSHIP_CHANGE,
+  MEMBERSHIP_OPTIONS,
+  type MembershipChange,
+  type MembershipOptions,
 } from "../host/membership/membership_change.ts";
 import type { MembershipOutcome } from "../host/membership/memberships.ts";
-import { EVENT_OPTIONS } from "../host/calls/call_options.ts";
+import {
+  BACKUP_OPTIONS,
+  EVENT_OPTIONS,
+  FORWARD_OPTIONS,
+  PROPOSE_OPTIONS,
+  PURGE_OPTIONS,
+  READ_OPTIONS,
+  WAIT_OPTIONS,
+} from "../host/calls/call_options.ts";
 import {
   bindCommands,
   bindLive,
@@ -45,6 +59,7 @@ import {
   newClientName,
   parseClientName,
   type Session,
+  SESSION_OPTIONS,
 } from "../host/writes/session.ts";
 import { type LeaderWork, whileLeading } from "../host/calls/while_leading.ts";
 import type { Clock } from "../util/clock.ts";
@@ -111,6 +126,16 @@ export interface RemoteGroupOptions {
   /** Erases the destroyed groups of all workers, even of those without a group. */
   readonly purgeDestroyed: () => Promise<unknown>;
 }
+
+/** The options of the methods that take more than `WaitOptions`. */
+const OPTIONS_OF: Readonly<Record<string, CallShape<WaitOptions>>> = {
+  admit: FORWARD_OPTIONS,
+  changeMembership: MEMBERSHIP_OPTIONS,
+  clearClient: PROPOSE_OPTIONS,
+  leaveJoint: FORWARD_OPTIONS,
+  propose: PROPOSE_OPTIONS,
+  read: READ_OPTIONS,
+};
 
 /** Methods whose errors have an outcome. */
 const PROPOSALS: ReadonlySet<string> = new Set([
@@ -243,7 +268,12 @@ export class RemoteGroup<C, R, Q, A, E>
     return {
       client,
       propose: (command, options = {}) =>
-        this.call("propose", [command], options, client),
+        this.call(
+          "propose",
+          [command],
+          copyOptions(options, SESSION_OPTIONS),
+          client,
+        ),
     };
   }
 
@@ -302,7 +332,7 @@ export class RemoteGroup<C, R, Q, A, E>
   events(
     options: { readonly signal?: AbortSignal | undefined } = {},
   ): AsyncIterable<GroupEvent> {
-    checkOptions("Cannot read events", options, EVENT_OPTIONS);
+    options = checkOptions("Cannot read events", options, EVENT_OPTIONS);
     return { [Symbol.asyncIterator]: () => this.#subscribe(options.signal) };
   }
 
@@ -310,7 +340,11 @@ export class RemoteGroup<C, R, Q, A, E>
     work: LeaderWork,
     options: { readonly signal?: AbortSignal | undefined } = {},
   ): Promise<void> {
-    checkOptions("Cannot call whileLeading()", options, EVENT_OPTIONS);
+    options = checkOptions(
+      "Cannot call whileLeading()",
+      options,
+      EVENT_OPTIONS,
+    );
     await whileLeading(this, work, options.signal);
   }
 
@@ -334,6 +368,7 @@ export class RemoteGroup<C, R, Q, A, E>
   }
 
   async purge(options?: PurgeOptions): Promise<void> {
+    options = copyOptions(options, PURGE_OPTIONS);
     await this.call("purge", [], options);
     if (options?.step !== "prepare") await this.#options.purgeDestroyed();
   }
@@ -342,9 +377,8 @@ export class RemoteGroup<C, R, Q, A, E>
     return this.call("snapshot", [], options);
   }
 
-  async backup(
-    { signal, ...options }: BackupOptions = {},
-  ): Promise<GroupBackup> {
+  async backup(given: BackupOptions = {}): Promise<GroupBackup> {
+    const { signal, ...options } = copyOptions(given, BACKUP_OPTIONS);
     const { rpc } = this.#options;
     const sent = this.call<SentBackup>("backup", [], options);
     try {
@@ -364,6 +398,7 @@ export class RemoteGroup<C, R, Q, A, E>
     change: MembershipChange,
     options?: MembershipOptions,
   ): Promise<MembershipOutcome> {
+    change = copyOptions(change, MEMBERSHIP_CHANGE.shape);
     return this.call("changeMembership", [change], options);
   }
 
@@ -371,7 +406,7 @@ export class RemoteGroup<C, R, Q, A, E>
     newcomer: Newcomer,
     options?: Omit<ProposeOptions, "onAppended">,
   ): Promise<Admission> {
-    return this.call("admit", [newcomer], options);
+    return this.call("admit", [copyOptions(newcomer, NEWCOMER.shape)], options);
   }
 
   leaveJoint(
@@ -422,6 +457,7 @@ export class RemoteGroup<C, R, Q, A, E>
         { outcome: outcome("notAppended") },
       );
     }
+    options = copyOptions(options, OPTIONS_OF[method] ?? WAIT_OPTIONS);
     const { onAppended, signal, ...others } = options ?? {};
     const isObserved = typeof onAppended === "function";
     const notices = isObserved ? new AppendNotices(onAppended) : undefined;

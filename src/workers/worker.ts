@@ -125,8 +125,8 @@ const PARTS = z.object({
  * started it. Call this function once in the file that the worker loads.
  */
 export function runWorker<D = unknown>(options: WorkerOptions<D>): void {
-  parseOptions("Cannot run a worker", OPTIONS, options);
-  serveGroups(options, portToParent());
+  const checked = parseOptions("Cannot run a worker", OPTIONS, options);
+  serveGroups(checked, portToParent());
 }
 
 /** Runs groups for the thread at the other end of the port. */

@@ -194,7 +194,7 @@ export class WorkerHost<M extends Machines = Machines>
   events(
     options: { readonly signal?: AbortSignal | undefined } = {},
   ): AsyncIterable<HostEvent> {
-    checkOptions("Cannot read events", options, EVENT_OPTIONS);
+    options = checkOptions("Cannot read events", options, EVENT_OPTIONS);
     return this.#events.iterable(options.signal);
   }
 

@@ -258,11 +258,8 @@ export function resolveLinkOptions(
   options: InternalLinkOptions,
   clock: TimerClock = systemClock(),
 ): LinkConfig {
-  const { secret: _secret, tuning, ...parsed } = parseOptions(
-    CONFIGURING,
-    z.object(LINK_OPTIONS),
-    options,
-  );
+  const checked = parseOptions(CONFIGURING, z.object(LINK_OPTIONS), options);
+  const { secret: _secret, tuning, ...parsed } = checked;
   const relations = z.object({
     tuning: z.object({
       maxQueueBytes: wholeNumber(parsed.maxFrameBytes),
@@ -273,7 +270,7 @@ export function resolveLinkOptions(
   });
   parseOptions(CONFIGURING, relations, { ...parsed, tuning });
   if (typeof parsed.listen === "string") checkListenAddress(parsed.listen);
-  return { ...parsed, ...tuning, clock, ...resolveSecrets(options) };
+  return { ...parsed, ...tuning, clock, ...resolveSecrets(checked) };
 }
 
 /**

@@ -17,8 +17,7 @@
  *
  * @module
  */
-import * as z from "zod/mini";
-import { type OptionShape, parseOptions } from "../../src/codec/options.ts";
+import { parseOptions } from "../../src/codec/options.ts";
 import type { Transport } from "../../src/contracts/transport.ts";
 import { LinkTransport } from "../link/link_transport.ts";
 import {
@@ -27,16 +26,15 @@ import {
   refuseExposed,
   resolveLocalOptions,
 } from "../node/exposure.ts";
-import { MEMBER_NAMES } from "../node/member_names.ts";
 import { findIps } from "../node/names.ts";
 import { type TlsOptions, TlsSource } from "../node/tls.ts";
+import { TCP_OPTIONS } from "./options.ts";
 import { denoSockets } from "./sockets_deno.ts";
 import { nodeSockets } from "./sockets_node.ts";
 import { tlsSockets } from "./sockets_tls.ts";
 import type { SocketFactory } from "../link/channel.ts";
 import {
   CONFIGURING,
-  LINK_OPTIONS,
   type LinkConfig,
   type LinkOptions,
 } from "../link/options.ts";
@@ -52,16 +50,6 @@ export type { ExposureOptions } from "../node/exposure.ts";
 /** Options of a {@linkcode TcpTransport}. All have defaults. */
 export interface TcpTransportOptions
   extends LinkOptions, TlsOptions, ExposureOptions {}
-
-const OPTIONS = z.strictObject(
-  {
-    ...LINK_OPTIONS,
-    insecure: z._default(z.boolean(), false),
-    // `TlsSource` checks the credentials, and never shows the key in a message.
-    tls: z.optional(z.custom<TlsOptions["tls"]>()),
-    memberNames: MEMBER_NAMES,
-  } satisfies OptionShape<TcpTransportOptions>,
-);
 
 /**
  * The sockets of the runtime. All other code of the transport is the same on
@@ -123,7 +111,7 @@ export class TcpTransport extends LinkTransport {
    * @throws {RangeError} If an option is out of range.
    */
   constructor(options: TcpTransportOptions = {}) {
-    const parsed = parseOptions(CONFIGURING, OPTIONS, options);
+    const parsed = parseOptions(CONFIGURING, TCP_OPTIONS, options);
     const config = resolveLocalOptions(parsed);
     super(chooseSockets(parsed, config), config, findIps);
   }

@@ -98,7 +98,7 @@ export class CallSteps {
   ): CatalogWait {
     parseOptions(`Cannot ${verb} a group`, NAMED, { name });
     const action = `Cannot ${verb} group ${JSON.stringify(name)}`;
-    checkOptions(action, options, shape);
+    options = checkOptions(action, options, shape);
     if (name.startsWith(DRAFT_PREFIX)) {
       throw new RangeError(`${action}: a name must not begin with U+0000`);
     }

@@ -40,16 +40,17 @@ export const CREATE_OPTIONS = {
 export async function createGroup(
   steps: CallSteps,
   name: string,
-  given: CreateGroupOptions,
+  options: CreateGroupOptions,
 ): Promise<LocalGroup> {
-  const wait = steps.begin("create", name, given, CREATE_OPTIONS);
+  const wait = steps.begin("create", name, options, CREATE_OPTIONS);
   checkReservedName(wait, name);
-  if ("backup" in given || given.from || given.replace || given.timers) {
+  if (
+    "backup" in options || options.from || options.replace || options.timers
+  ) {
     throw new TypeError(
       `${wait.action}: to restore a group, \`backup\` must be the result of member.backup() or a stream of bytes, such as createReadStream(path)`,
     );
   }
-  const options = { ...given };
   const { list } = steps.groups;
   return await takeName(steps, name, wait, async () => {
     if (!list.all.has(name)) checkNewName(wait.action, name);

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { copyOptions } from "../../codec/options.ts";
 import * as z from "zod/mini";
 import { NUMBER_PREFIX } from "../../util/group_selector.ts";
 import {
@@ -26,6 +27,7 @@ export async function deleteGroup(
   options: DeleteGroupOptions,
 ): Promise<boolean> {
   const { list } = steps.groups;
+  options = copyOptions(options, OPTIONS);
   const limits = steps.begin("delete", name, options, OPTIONS);
   const wait = { ...limits, outcome: "unknown" } as const;
   if (name.startsWith(NUMBER_PREFIX)) {

@@ -11,6 +11,8 @@
  *
  * @module
  */
+import { GROUP_OPTIONS } from "../../host/settings.ts";
+import { copyOptions } from "../../codec/options.ts";
 import type { RaftError } from "../../contracts/errors.ts";
 import type { ExtendedMachine } from "../../contracts/state_machine.ts";
 import type { GroupId, MemberAddress } from "../../core/types.ts";
@@ -635,7 +637,7 @@ export class LocalGroups {
       machine ??= newMachine(name, group);
       const own = { group, id: catalog.id, machine, ...first };
       const member = await host.startQuiescingGroup({
-        ...groupOptions?.(name),
+        ...copyOptions(groupOptions?.(name), GROUP_OPTIONS),
         ...own,
       }) as LocalGroup;
       this.#running.set(group, { name, member, machine, phase: "started" });

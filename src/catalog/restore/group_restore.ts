@@ -76,7 +76,7 @@ export async function restoreNamedGroup(
         `${wait.action}: \`ifMissing\` cannot be combined with \`backup\`, because an existing group would be mistaken for the restored one. Use \`idempotencyKey\` to retry a restore`,
       );
     }
-    const call = { backup, options: { ...given }, wait };
+    const call = { backup, options: given, wait };
     const take = () => claim(steps, { ...purpose, name }, call);
     return await takeName(steps, name, wait, take, { isRestore: true });
   } finally {

@@ -7,7 +7,11 @@
 import type { WithAnyBytes } from "../../contracts/byte_types.ts";
 import * as z from "zod/mini";
 import { decodeOwnCbor, encodeCbor } from "../../codec/cbor.ts";
-import { type CallShape, checkOptions } from "../../codec/options.ts";
+import {
+  type CallShape,
+  checkOptions,
+  copyOptions,
+} from "../../codec/options.ts";
 import { checkInput, MAX_VALUE_BYTES } from "../../codec/value_size.ts";
 import { isRaftError } from "../../contracts/errors.ts";
 import {
@@ -21,7 +25,11 @@ import { reiterable } from "../../util/aborts.ts";
 import { isSameBytes } from "../../util/bytes.ts";
 import { isObject } from "../../util/is_object.ts";
 import type { ProposeOptions, ReadOptions } from "../options.ts";
-import { EVENT_OPTIONS, PROPOSE_OPTIONS } from "../calls/call_options.ts";
+import {
+  EVENT_OPTIONS,
+  PROPOSE_OPTIONS,
+  READ_OPTIONS,
+} from "../calls/call_options.ts";
 
 /** Options of a method of `member.commands`. */
 export interface CommandOptions extends ProposeOptions {
@@ -90,6 +98,8 @@ const COMMAND_OPTIONS: CallShape<CommandOptions> = {
   caller: z.unknown(),
 };
 
+const QUERY_OPTIONS = { ...READ_OPTIONS, caller: z.unknown() };
+
 const LIVE_OPTIONS: CallShape<LiveOptions> = {
   ...EVENT_OPTIONS,
   caller: z.unknown(),
@@ -106,7 +116,7 @@ export function bindCommands<C>(
 ): Methods<C, CommandOptions> {
   return bindMethods(names?.commands, async (call, given?: CommandOptions) => {
     if (given === undefined) return unwrapReply(await group.command(call));
-    checkOptions(`Cannot call ${call.name}`, given, COMMAND_OPTIONS);
+    given = checkOptions(`Cannot call ${call.name}`, given, COMMAND_OPTIONS);
     checkTextOption(call, given, "caller", "notAppended");
     checkTextOption(call, given, "idempotencyKey", "notAppended");
     const { caller, idempotencyKey, ...options } = given;
@@ -123,6 +133,7 @@ export function bindQueries<Q>(
     names?.queries,
     async (call, given?: NamedQueryOptions) => {
       call = copyQuery(call);
+      given = copyOptions(given, QUERY_OPTIONS);
       if (!isObject(given) || !("caller" in given)) {
         return unwrapReply(await group.read(call, given));
       }
@@ -164,7 +175,7 @@ export function bindLive<Q>(
     }
   }
   return bindMethods(names?.queries, (call, options: LiveOptions = {}) => {
-    checkOptions(`Cannot call ${call.name}`, options, LIVE_OPTIONS);
+    options = checkOptions(`Cannot call ${call.name}`, options, LIVE_OPTIONS);
     checkTextOption(call, options, "caller");
     const own = { ...copyQuery(call), caller: options.caller };
     return reiterable((signal) => results(own, signal), options.signal);

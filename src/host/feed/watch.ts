@@ -62,7 +62,7 @@ export function watchFeed<E>(
   options: WatchOptions,
   onStopped: () => void = noop,
 ): AsyncIterable<FeedItem<E>> {
-  checkOptions("Cannot watch", options, WATCH_OPTIONS);
+  options = checkOptions("Cannot watch", options, WATCH_OPTIONS);
   const { after, signal: callerSignal } = options;
   const opened = source.open(
     after === undefined ? undefined : parsePosition(after),

@@ -21,7 +21,9 @@ export interface Newcomer {
   readonly address: string;
 }
 
-export const NEWCOMER: z.ZodMiniType<Newcomer> = z.strictObject({
+export const NEWCOMER: z.ZodMiniObject<
+  Record<keyof Newcomer, typeof HOST_ADDRESS>
+> = z.strictObject({
   address: HOST_ADDRESS,
 });
 

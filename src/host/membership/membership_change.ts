@@ -104,7 +104,7 @@ const NEW_MEMBER: CallShape<NewMember> = {
   role: z.optional(z.enum(["voter", "learner", "staging", "witness"])),
 };
 
-const MEMBERSHIP_CHANGE = z.partial(z.strictObject(
+export const MEMBERSHIP_CHANGE = z.partial(z.strictObject(
   {
     add: z.array(z.strictObject(NEW_MEMBER)),
     remove: z.array(wholeNumber()),

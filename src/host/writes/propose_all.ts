@@ -14,7 +14,7 @@ export async function proposeAll<C, T>(
   commands: readonly C[],
   options: ProposeOptions = {},
 ): Promise<PromiseSettledResult<T>[]> {
-  checkOptions("Cannot propose", options, PROPOSE_OPTIONS);
+  options = checkOptions("Cannot propose", options, PROPOSE_OPTIONS);
   if (!Array.isArray(commands)) {
     const found = describeFound(commands);
     throw new TypeError(

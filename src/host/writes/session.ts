@@ -75,7 +75,7 @@ export interface SessionProposeOptions extends WaitOptions {
   readonly onAppended?: ProposeOptions["onAppended"];
 }
 
-const SESSION_OPTIONS: CallShape<SessionProposeOptions> = {
+export const SESSION_OPTIONS: CallShape<SessionProposeOptions> = {
   ...PROPOSE_OPTIONS,
   sequence: z.unknown(),
   afterIndex: z.unknown(),
@@ -221,7 +221,8 @@ export class MemberSession<C, R> implements Session<C, R> {
     command: C,
     options: SessionProposeOptions = {},
   ): Promise<Committed<R>> {
-    checkSessionOptions(options);
+    options = checkOptions("Cannot propose", options, SESSION_OPTIONS);
+    checkSequence(options);
     const { clock, encode, hold, status, timeoutMs } = this.#context;
     const deadline = clock.now() + (options.timeoutMs ?? timeoutMs);
     const { forward = true, onAppended, signal } = options;
@@ -371,8 +372,7 @@ export class MemberSession<C, R> implements Session<C, R> {
   }
 }
 
-function checkSessionOptions(options: SessionProposeOptions): void {
-  checkOptions("Cannot propose", options, SESSION_OPTIONS);
+function checkSequence(options: SessionProposeOptions): void {
   if (options.sequence !== undefined) return;
   if ("sequence" in options) {
     throw new TypeError(

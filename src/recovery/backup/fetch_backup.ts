@@ -57,7 +57,8 @@ const OPTIONS = z.strictObject(
 export async function fetchBackup(
   options: FetchBackupOptions,
 ): Promise<CheckedBackup> {
-  const { file } = parseOptions("Cannot fetch a backup", OPTIONS, options);
+  options = parseOptions("Cannot fetch a backup", OPTIONS, options);
+  const { file } = options;
   const checked = await createFile(
     file,
     (part) => writeBackup(readChunks(options), part),

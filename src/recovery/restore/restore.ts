@@ -214,11 +214,8 @@ async function verifyBytes(
 export async function restore(
   options: RestoreOptions,
 ): Promise<RestoreOutcome> {
-  const { directory, deployment, storage: given } = parseOptions(
-    "Cannot restore",
-    OPTIONS,
-    options,
-  );
+  options = parseOptions("Cannot restore", OPTIONS, options);
+  const { directory, deployment, storage: given } = options;
   const storage = directory === undefined
     ? given
     : new WalStorage({ directory });

@@ -64,7 +64,9 @@ export function restoreAtStart(
   { directory, storage, ...member }: RestoredMember,
   restore: RestoreAtStart,
 ): () => Promise<OpenedStorage> {
-  parseOptions("Cannot start a member", OPTIONS, { recovery: { restore } });
+  const given = { recovery: { restore } };
+  ({ restore } =
+    parseOptions("Cannot start a member", OPTIONS, given).recovery);
   return async () => {
     if (directory !== undefined) requireLogOrEmpty(directory);
     const target = await openTarget(storage, member.deployment);

@@ -95,19 +95,23 @@ export function createHttpClient<C, Q, E>(http: HttpContext): Client<C, Q, E> {
   const live = new LiveClient(http);
   return {
     commands: proxyMethods(async (call, options: RemoteCommandOptions = {}) =>
-      unwrapReply(await command(toCommand(call, options), options))
+      unwrapReply(await command(...toCommand(call, options)))
     ),
     queries: proxyMethods(async (call, options: ReadOptions = {}) => {
-      checkOptions("Cannot read", options, QUERY_OPTIONS);
+      options = checkOptions("Cannot read", options, QUERY_OPTIONS);
       return unwrapReply(await query(call, options));
     }),
     live: proxyMethods((call, options: LiveOptions = {}) => {
-      checkOptions(`Cannot call ${call.name}`, options, EVENT_OPTIONS);
+      options = checkOptions(
+        `Cannot call ${call.name}`,
+        options,
+        EVENT_OPTIONS,
+      );
       const sent = encodeQuery(call);
       return reiterable((signal) => live.follow(sent, signal), options.signal);
     }) as never,
     watch(options = {}) {
-      checkOptions("Cannot watch", options, WATCH_OPTIONS);
+      options = checkOptions("Cannot watch", options, WATCH_OPTIONS);
       const { after, signal } = options;
       return reiterable((ended) => follow<E>(http, after, ended), signal);
     },

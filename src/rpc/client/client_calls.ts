@@ -28,15 +28,15 @@ export interface RemoteCommandOptions extends WaitOptions {
 
 const COMMAND_OPTIONS = { ...WAIT_OPTIONS, idempotencyKey: z.unknown() };
 
-/** Checks the options of a command, and adds its idempotency key. */
+/** Returns the command with its idempotency key, and the checked options. */
 export function toCommand(
   call: NamedCall,
   options: RemoteCommandOptions,
-): NamedCall {
-  checkOptions(`Cannot call ${call.name}`, options, COMMAND_OPTIONS);
+): [NamedCall, RemoteCommandOptions] {
+  options = checkOptions(`Cannot call ${call.name}`, options, COMMAND_OPTIONS);
   checkTextOption(call, options, "idempotencyKey", "notAppended");
   const { idempotencyKey } = options;
-  return idempotencyKey === undefined ? call : { ...call, idempotencyKey };
+  return [idempotencyKey ? { ...call, idempotencyKey } : call, options];
 }
 
 /** Provides the name and the `afterIndex` of each new session. */

@@ -64,8 +64,8 @@ export type ClientFor<NewMachine extends () => unknown> =
     : "Pass the type of your machine: connect<typeof newMachine>(urls)";
 
 const OPTIONS = z.strictObject({
-  headers: z.optional(z.unknown()),
-  fetch: z.optional(callback()),
+  headers: z.optional(z.custom<ConnectOptions["headers"]>()),
+  fetch: z.optional(callback<ConnectOptions["fetch"]>()),
 });
 
 /**
@@ -119,7 +119,7 @@ export function connect<NewMachine extends () => unknown>(
   urls: string | URL | readonly (string | URL)[],
   options: ConnectOptions = {},
 ): ClientFor<NewMachine> {
-  parseOptions("Cannot connect", OPTIONS, options);
+  const { fetch, headers } = parseOptions("Cannot connect", OPTIONS, options);
   checkPlatform();
   const addresses = withoutTrailingComma([urls].flat()).map((url) => {
     // In a browser, the URL may be relative to the page.
@@ -132,7 +132,6 @@ export function connect<NewMachine extends () => unknown>(
   if (addresses.length === 0) {
     throw new TypeError("Cannot connect: the list of URLs is empty");
   }
-  const { fetch, headers } = options;
   // A Worker cancels the I/O of an incoming request when that request ends. So
   // only calls from the same incoming request may share an outgoing one.
   // Without real timers, a later task might never come.

@@ -4,7 +4,7 @@
  * @module
  */
 import * as z from "zod/mini";
-import { parseOptions, wholeNumber } from "../../codec/options.ts";
+import { copyOptions, parseOptions, wholeNumber } from "../../codec/options.ts";
 import { withSmallDrift } from "./draw_options.ts";
 import {
   CHANGE_KINDS,
@@ -31,6 +31,7 @@ export function applyOverrides<Options extends SimOptions>(
 ): Options {
   const { seed, ...options } = drawn;
   const schema = z.object({ overrides: buildSchema([], options) });
+  ({ overrides } = copyOptions({ overrides }, schema.shape));
   parseOptions("Cannot simulate", schema, { overrides });
   const all: Options = { ...drawn, ...deepMerge(drawn, overrides), seed };
   return all.protocol.leaseReads && overrides.clock?.rates === undefined

@@ -29,11 +29,6 @@ describe("the readability rules", () => {
     ["no-name-it", "rows.map((it) => 1);", "rows.map((row) => row.it);"],
     ["no-name-it", "for (const [it] of rows);", "run({ it: 1 });"],
     ["one-reader", "JSON.parse(text);", "parseJsonText(text);"],
-    [
-      "one-reader",
-      "parseOptions(a, b, options);",
-      "c = parseOptions(a, b, options);",
-    ],
     ["one-reader", 'url.replace(/\\/+$/, "");', 'url.replace(/\\/.*/, "");'],
     ["no-object-call", "Object(a).name;", "Object.keys(a);"],
   ] as const;
@@ -277,6 +272,25 @@ describe("no-server-internals", () => {
   it("allows code that waits until a server listens", () => {
     const source = 'if (!server.listening) server.once("listening", start);';
     assertEquals(broken("examples/x.ts", source), []);
+  });
+});
+
+describe("options-read-once", () => {
+  const check = (body: string) =>
+    broken("src/x.ts", `function run(options) { ${body} }`);
+
+  it("reports a later use of the original", () => {
+    for (
+      const body of [
+        "checkOptions(a, options, S); use(options.id);",
+        "const own = parseOptions(a, S, options); use(own, { ...options });",
+      ]
+    ) assertEquals(check(body), ["balsa/options-read-once"], body);
+  });
+
+  it("allows the copy to replace the original", () => {
+    const body = "options = checkOptions(a, options, S); use(options);";
+    assertEquals(check(body), []);
   });
 });
 

@@ -15,24 +15,6 @@ import { usageError } from "../store/usage_errors.ts";
 import type { EncodedEntry } from "../store/records.ts";
 import { INSPECT } from "./inspect.ts";
 
-/** What `page` accepts in addition to a range. */
-export type PageOptions =
-  | {
-    readonly allowPartial?: false | undefined;
-    readonly offset?: number | undefined;
-  }
-  | {
-    /**
-     * Ends the page early, with `next`, if more rows would bring the call near its
-     * limit of size or work. The page still has the first row. Excludes `offset`.
-     *
-     * @default {false}
-     */
-    readonly allowPartial: boolean | undefined;
-    /** A later offset would skip the rows that a short page leaves out. */
-    readonly offset?: undefined;
-  };
-
 /** The result of `page` on a table or an index. */
 export interface Page<Key, Row, After = Key> {
   /**

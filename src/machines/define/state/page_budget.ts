@@ -7,7 +7,7 @@
  *
  * @module
  */
-import type { PageOptions } from "./page.ts";
+import type { PageOptions } from "../store/keys.ts";
 import { PRICE, type WorkBudget } from "./work_budget.ts";
 
 /**

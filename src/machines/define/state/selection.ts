@@ -17,10 +17,11 @@ import {
   type Bounds,
   decodeKey,
   narrowBounds,
+  type PageOptions,
 } from "../store/keys.ts";
 import { usageError, withSummary } from "../store/usage_errors.ts";
 import type { BoundTypes, BoundUse, StoredKeys } from "./bound_types.ts";
-import { createLazyPage, type Page, type PageOptions } from "./page.ts";
+import { createLazyPage, type Page } from "./page.ts";
 import { invalidPosition } from "./position.ts";
 import type { Rows } from "./transaction.ts";
 

@@ -20,13 +20,14 @@ import {
   encodeStoredKey,
   isUnbounded,
   type KeyRange,
+  type PageOptions,
   type TableKey,
   toBounds,
 } from "../store/keys.ts";
 import { usageError } from "../store/usage_errors.ts";
 import { BoundTypes } from "./bound_types.ts";
 import type { CursorKey } from "./cursor_key.ts";
-import type { Page, PageOptions } from "./page.ts";
+import type { Page } from "./page.ts";
 import type { TableSchemas } from "./row_schema.ts";
 import {
   hasMissingPart,

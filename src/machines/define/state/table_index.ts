@@ -16,11 +16,12 @@ import {
   type CursorRange,
   decodeKey,
   narrowBounds,
+  type PageOptions,
 } from "../store/keys.ts";
 import { usageError } from "../store/usage_errors.ts";
 import type { BoundTypes } from "./bound_types.ts";
 import type { CursorKey } from "./cursor_key.ts";
-import type { Page, PageOptions } from "./page.ts";
+import type { Page } from "./page.ts";
 import {
   decryptPosition,
   encryptPosition,

@@ -81,6 +81,24 @@ export type CursorRange<Key, After = KeyStart<Key>> =
     readonly to?: undefined;
   });
 
+/** What `page` accepts in addition to a range. */
+export type PageOptions =
+  | {
+    readonly allowPartial?: false | undefined;
+    readonly offset?: number | undefined;
+  }
+  | {
+    /**
+     * Ends the page early, with `next`, if more rows would bring the call near its
+     * limit of size or work. The page still has the first row. Excludes `offset`.
+     *
+     * @default {false}
+     */
+    readonly allowPartial: boolean | undefined;
+    /** A later offset would skip the rows that a short page leaves out. */
+    readonly offset?: undefined;
+  };
+
 /**
  * Makes a missing prefix a type error, even if the bound is often `undefined`.
  *
