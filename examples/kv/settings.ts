@@ -129,7 +129,9 @@ function toFlagName(setting: PropertyKey): string {
 }
 
 function explain(error: Error): string {
-  if (!(error instanceof z.ZodError)) return error.message.split(". ")[0] ?? "";
+  // Only the errors of `parseArgs` have a code, and advice that does not apply.
+  if ("code" in error) return error.message.split(". ")[0] ?? "";
+  if (!(error instanceof z.ZodError)) return error.message;
   return error.issues.map(({ message, path: [setting] }) =>
     setting === undefined ? message : `--${toFlagName(setting)}: ${message}`
   ).join("\n");

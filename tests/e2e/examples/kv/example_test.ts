@@ -99,7 +99,7 @@ describe("deno task kv", () => {
     assert(await isPortFree(port));
   });
 
-  it("names the flags that disagree, and then starts in the same directory", async () => {
+  it("names the settings that disagree, and then starts in the same directory", async () => {
     const port = await freeRange(3);
     const data = join(temporaryDirectory(), "my data");
     const serve = (raft: number) =>
