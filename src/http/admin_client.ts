@@ -276,7 +276,10 @@ export class AdminClient {
     const cause = redactUrls(url) === url
       ? inner
       : redactUrls(messageOf(inner));
-    const reason = explainFetchError(cause, url, this.#names) + proxyHint(url);
+    // A request with TLS credentials uses no proxy.
+    const { ca, cert } = this.#address;
+    const hint = (ca ?? cert) === undefined ? proxyHint(url) : "";
+    const reason = explainFetchError(cause, url, this.#names) + hint;
     const action = `Cannot reach ${this.label}`;
     return actionError("unreachable", action, reason, { cause });
   }

@@ -67,14 +67,14 @@ const HANDSHAKE_MUTANTS: readonly Mutant[] = [
     }],
   },
   {
-    id: "tls-without-secret-on-deno",
+    id: "https-name-unchecked",
     hazard: "H130",
-    what: "on Deno, a server needs only a member's public certificate",
+    what: "an HTTPS client accepts a certificate for another host",
     tests: ["tests/integration/transports/certificates_test.ts"],
     patches: [{
-      file: "transports/node/tls.ts",
-      find: `if ("Deno" in globalThis) {`,
-      replace: `if (false) {`,
+      file: "transports/node/https_clients.ts",
+      find: `isValidFor(parseDer(certificate.raw), host)`,
+      replace: `true`,
     }],
   },
   {
