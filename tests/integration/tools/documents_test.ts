@@ -132,7 +132,7 @@ describe("the code in the guides", () => {
           .flatMap((path) => read(path).split("```"))
           .filter((block) => block.startsWith(`sh [${tab}]`))
           .flatMap((block) => block.split(/\s/))
-          .map((word) => word.replace(/^git\+file:.*/, "@balsa/raft"))
+          .map((word) => word.replace(/.*balsa-raft-.*/, "@balsa/raft"))
           .map((word) => word.replace(/^(?:npm|jsr):|@[\d.]+$/g, ""));
         const code = read(page).match(/^```[jt]s\b.*?^```/gms)
           ?.filter((block) => tab === "npm" || !/^.* \[Node\]\n/.test(block))
