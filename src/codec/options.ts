@@ -46,7 +46,7 @@ export interface ForeignOptions {
   readonly names: readonly string[];
 }
 
-interface AcceptsOmission {
+export interface AcceptsOmission {
   readonly _zod: { readonly optin: string };
 }
 
