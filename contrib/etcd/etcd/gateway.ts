@@ -6,7 +6,7 @@
 import { refuseForeignPages } from "@balsa/raft/admin";
 import { type Context, Hono } from "hono";
 import type { ContentfulStatusCode } from "hono/utils/http-status";
-import { ByteBuffer } from "../internal.ts";
+import { ByteBuffer } from "../http2/byte_buffer.ts";
 import type { FetchHandler, RequestEnv } from "../http/listen.ts";
 import type { Api } from "./api.ts";
 import {

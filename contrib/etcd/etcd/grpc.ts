@@ -5,16 +5,15 @@
  */
 import type { Duplex } from "node:stream";
 import { gunzipSync } from "node:zlib";
+import { ByteBuffer } from "../http2/byte_buffer.ts";
 import {
-  ByteBuffer,
   type CallHandler,
-  clip,
-  encodeHeaders,
-  ERROR,
-  type Headers,
   type Http2Call,
   Http2Connection,
-} from "../internal.ts";
+} from "../http2/connection.ts";
+import { ERROR } from "../http2/frames.ts";
+import { encodeHeaders, type Headers } from "../http2/hpack.ts";
+import { clip } from "../internal.ts";
 import { anonymousPace } from "./anonymous_pace.ts";
 import type { Api, OpenStream } from "./api.ts";
 import {

@@ -264,7 +264,7 @@ export const STEPS: readonly Step[] = [
   }),
   campaign({
     name: "h2spec",
-    description: "Check the HTTP/2 of the Raft port and the etcd port",
+    description: "Check the HTTP/2 of the etcd port",
     requires: ["h2spec"],
     program: "contrib/etcd/tests/verify/h2spec/main.ts",
     runs: () => [""],

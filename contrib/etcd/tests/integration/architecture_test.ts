@@ -16,6 +16,7 @@ const ORDER: readonly string[] = [
   "server/",
   "etcd/",
   "http/",
+  "http2/",
   "config/",
   "util/",
   "internal.ts",
@@ -24,17 +25,16 @@ const ORDER: readonly string[] = [
 
 /** Remove names from this list when you can, but do not add any. */
 const PRIVATE_NAMES = `
-  ADDRESS AccessTokens ByteBuffer CREDENTIAL_FILES CallHandler CliExitCode
-  CommandIo ConnectionLimits Connections ERROR EXIT ExitError FlagSpec HOST_NAMES Headers
-  HostPort Http2Call Http2Connection MEMBER_NAMES PATH PeerTrust Program RangeIndex
-  ReloadedFiles SOCKET_OPTIONS STALLED_MS Slab SortRange Throttle TlsProblem
-  allowKeepAlive checkTlsCredentials clip contains createHttpServer decodeText
-  describeSlip dropExpired encodeHeaders exitCodeOf findJsonLoss formatCommandLine
-  formatHostPort hasAccess hasWildcardHost hashBytes hashText httpsOptions
-  isExposed isHealthCheck isWebSocketUrl onStopRequest openProcessIo
-  parseCertificates parseHostPort parseTime prepareProcess resolveDataPath
-  runListener runProgram scheduler toSortKey toSortRange trustOptions usage
-  variableName
+  ADDRESS AccessTokens CREDENTIAL_FILES CliExitCode CommandIo ConnectionLimits
+  Connections EXIT ExitError FlagSpec HOST_NAMES HostPort MEMBER_NAMES PATH
+  PeerTrust Program RangeIndex ReloadedFiles SOCKET_OPTIONS STALLED_MS Slab
+  SortRange Throttle TlsProblem allowKeepAlive checkTlsCredentials clip contains
+  createHttpServer decodeText describeSlip dropExpired exitCodeOf findJsonLoss
+  formatCommandLine formatHostPort hasAccess hasWildcardHost hashBytes hashText
+  httpsOptions isExposed isHealthCheck isWebSocketUrl joinBytes onStopRequest
+  openProcessIo parseCertificates parseHostPort parseTime prepareProcess
+  resolveDataPath runListener runProgram scheduler toSortKey toSortRange
+  trustOptions usage variableName viewOf
 `.trim().split(/\s+/);
 
 function isSource(path: string): boolean {

@@ -16,15 +16,11 @@ import {
   pair,
   turn,
   wirePair,
-} from "../../../../../tests/support/transports/http/http2/wires.ts";
+} from "../../support/wires.ts";
 import { anonymousPace } from "../../../etcd/anonymous_pace.ts";
 import { HeldData } from "../../../etcd/held_data.ts";
-import {
-  type CallHandler,
-  encodeHeaders,
-  type Headers,
-  type Http2Call,
-} from "../../../internal.ts";
+import type { CallHandler, Http2Call } from "../../../http2/connection.ts";
+import { encodeHeaders, type Headers } from "../../../http2/hpack.ts";
 
 describe("An HTTP/2 connection", () => {
   it("cancels the longest-stalled call if clients leave too many responses unread", async () => {

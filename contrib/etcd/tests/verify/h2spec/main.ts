@@ -1,6 +1,5 @@
 /**
- * Runs h2spec, the conformance suite for HTTP/2, against the Raft port of the
- * HTTP transport and against the etcd port.
+ * Runs h2spec, the conformance suite for HTTP/2, against the etcd port.
  *
  * @module
  */
@@ -10,9 +9,6 @@ import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
-import { HttpTransport } from "@balsa/raft/transports/http";
-import { Host } from "../../../../../src/testing/suites/transport_host.ts";
-import { freeAddress } from "../../../../../tests/support/ports.ts";
 import { withMembers } from "../../support/etcd/cluster.ts";
 
 /** The number of cases in h2spec 2.6.0. */
@@ -89,16 +85,6 @@ async function check(
     process.exitCode = 1;
   }
 }
-
-const address = await freeAddress();
-const host = new Host(new HttpTransport({ insecure: true }), {
-  deployment: "h2spec",
-  address,
-  clientAddress: undefined,
-});
-await host.start();
-await check("The Raft port", Number(address.split(":").at(-1)), []);
-await host.transport.close();
 
 await withMembers(
   1,

@@ -4,9 +4,7 @@
  * @module
  */
 import type { Duplex } from "node:stream";
-import { Slab } from "../../../src/codec/slab.ts";
-import { joinBytes, viewOf } from "../../../src/util/bytes.ts";
-import { scheduler } from "../../../src/util/scheduler.ts";
+import { joinBytes, scheduler, Slab, viewOf } from "../internal.ts";
 import { ByteBuffer } from "./byte_buffer.ts";
 
 /** The types of frames. */

@@ -1,14 +1,13 @@
 /**
- * HTTP/2 connections (RFC 9113) for gRPC and for the transport between hosts.
+ * The server side of HTTP/2 connections (RFC 9113), for gRPC.
  *
- * This module does not use `node:http2`, which can abort the process on Deno 2.9
- * (https://github.com/denoland/deno/issues/36788). It also sends all frames that
- * are ready at the same time with one write.
+ * With `node:http2`, reads lose over a fifth of their rate. This module sends
+ * all frames that are ready at the same time with one write.
  *
  * @module
  */
 import type { Duplex } from "node:stream";
-import { viewOf } from "../../../src/util/bytes.ts";
+import { viewOf } from "../internal.ts";
 import {
   type Budget,
   ERROR,

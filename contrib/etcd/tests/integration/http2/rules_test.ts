@@ -6,24 +6,16 @@ import {
   type CallHandler,
   type Http2Call,
   Http2Connection,
-} from "../../../../../transports/http/http2/connection.ts";
-import {
-  ERROR,
-  FLAG,
-  FRAME,
-} from "../../../../../transports/http/http2/frames.ts";
-import { encodeHeaders } from "../../../../../transports/http/http2/hpack.ts";
-import { drawFrom } from "../../../../support/random.ts";
+} from "../../../http2/connection.ts";
+import { ERROR, FLAG, FRAME } from "../../../http2/frames.ts";
+import { encodeHeaders } from "../../../http2/hpack.ts";
+import { drawFrom } from "../../../../../tests/support/random.ts";
 import {
   frame,
   REQUEST,
   START,
-} from "../../../../support/transports/http/http2/raw_client.ts";
-import {
-  HEADERS,
-  LIMITS,
-  Wire,
-} from "../../../../support/transports/http/http2/wires.ts";
+} from "../../../../../tests/support/transports/http/http2/raw_client.ts";
+import { HEADERS, LIMITS, Wire } from "../../support/wires.ts";
 
 type FrameName = keyof typeof FRAME;
 

@@ -3,18 +3,15 @@ import { describe, it } from "node:test";
 import { setImmediate } from "node:timers";
 import { assert, assertEquals } from "@std/assert";
 import { joinBytes } from "../../../../../src/util/bytes.ts";
-import type {
-  CallHandler,
-  Http2Call,
-} from "../../../../../transports/http/http2/connection.ts";
-import { ERROR } from "../../../../../transports/http/http2/frames.ts";
-import { encodeHeaders } from "../../../../../transports/http/http2/hpack.ts";
+import type { CallHandler, Http2Call } from "../../../http2/connection.ts";
+import { ERROR } from "../../../http2/frames.ts";
+import { encodeHeaders } from "../../../http2/hpack.ts";
 import {
   frame,
   repeatCall,
   REQUEST,
   START,
-} from "../../../../support/transports/http/http2/raw_client.ts";
+} from "../../../../../tests/support/transports/http/http2/raw_client.ts";
 import {
   connect,
   HEADERS,
@@ -23,7 +20,7 @@ import {
   pair,
   turn,
   wirePair,
-} from "../../../../support/transports/http/http2/wires.ts";
+} from "../../support/wires.ts";
 
 /** Returns the contents of all frames with headers. */
 function headerBlocks(bytes: Uint8Array): Uint8Array[] {

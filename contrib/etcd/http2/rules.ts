@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { viewOf } from "../../../src/util/bytes.ts";
+import { viewOf } from "../internal.ts";
 import { ERROR, FLAG, FRAME, type Http2Frame } from "./frames.ts";
 import type { HeaderField } from "./hpack.ts";
 

@@ -5,10 +5,10 @@ import {
   type CallHandler,
   Http2Connection,
   type Http2Options,
-} from "../../../../../transports/http/http2/connection.ts";
-import type { Http2Error } from "../../../../../transports/http/http2/frames.ts";
-import { encodeHeaders } from "../../../../../transports/http/http2/hpack.ts";
-import { REQUEST } from "./raw_client.ts";
+} from "../../http2/connection.ts";
+import type { Http2Error } from "../../http2/frames.ts";
+import { encodeHeaders } from "../../http2/hpack.ts";
+import { REQUEST } from "../../../../tests/support/transports/http/http2/raw_client.ts";
 
 export const LIMITS = {
   maxCalls: 2,
