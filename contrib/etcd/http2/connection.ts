@@ -7,7 +7,6 @@
  * @module
  */
 import type { Duplex } from "node:stream";
-import { viewOf } from "../internal.ts";
 import {
   type Budget,
   ERROR,
@@ -56,8 +55,6 @@ const PING_INTERVAL_MS = 50;
 
 /** Receives what the peer sends in a call. */
 export interface CallHandler {
-  /** The response has begun. Only clients need this method. */
-  headers?(headers: Headers): void;
   /**
    * Receives part of the body. Its flow-control credit is returned to the peer
    * when the promise resolves.
@@ -69,7 +66,7 @@ export interface CallHandler {
   close(): void;
 }
 
-/** A part of a request or of a response. */
+/** A part of a response. */
 interface MessagePart {
   readonly type: number;
   readonly flags: number;
@@ -83,15 +80,9 @@ interface MessagePart {
 
 /** Settings of an {@linkcode Http2Connection}. */
 export interface Http2Options {
-  /**
-   * Called for each request of the peer. Its exceptions end the connection.
-   * Without this function, the connection belongs to a client.
-   */
-  readonly open?: (call: Http2Call, headers: Headers) => CallHandler;
-  /**
-   * Called if the connection ends because of an error, or because the server has
-   * sent GOAWAY.
-   */
+  /** Called for each request. Its exceptions end the connection. */
+  readonly open: (call: Http2Call, headers: Headers) => CallHandler;
+  /** Called if the connection ends because of an error. */
   readonly failed?: (error: Http2Error) => void;
   /** Maximum number of calls that a client may open at the same time. */
   readonly maxCalls: number;
@@ -122,8 +113,6 @@ export class Http2Call {
   /** The send window, relative to the initial window. */
   credit = 0;
   readonly parts: MessagePart[] = [];
-  /** True if this side has sent everything. */
-  isSent = false;
   /** True if the peer has sent everything. */
   isReceived = false;
   /** The remaining receive window. */
@@ -143,14 +132,6 @@ export class Http2Call {
     this.#connection = connection;
     this.id = id;
     this.allowance = window;
-  }
-
-  /**
-   * Grows the receive window by `bytes`, and the connection's memory limit with
-   * it.
-   */
-  widen(bytes: number): void {
-    this.#connection.widen(this, bytes);
   }
 
   /** Sends encoded headers. With `isLast`, they end the response. */
@@ -175,27 +156,13 @@ export class Http2Call {
     });
   }
 
-  /**
-   * Cancels the call. Returns true if the connection has no other open calls.
-   * gRPC clients report `ERROR.calm` as RESOURCE_EXHAUSTED.
-   */
-  cancel(code: number = ERROR.cancel): boolean {
-    return this.#connection.cancel(this, code);
-  }
-
-  /** Writes the frames of all calls now, and not at the end of the turn. */
-  flush(): void {
-    this.#connection.flush();
-  }
-
-  /** Ends the body. The call is over when the peer has ended its body, too. */
-  end(): void {
-    const [type, flags] = [FRAME.data, FLAG.endStream];
-    this.#connection.send(this, { type, flags, bytes: NOTHING, at: 0 });
+  /** gRPC clients report `ERROR.calm` as RESOURCE_EXHAUSTED. */
+  cancel(code: number = ERROR.cancel): void {
+    this.#connection.cancel(this, code);
   }
 }
 
-/** A connection of a client or of a server. */
+/** The connection of a client. */
 export class Http2Connection {
   readonly #frames: FrameSocket;
   readonly #options: Http2Options;
@@ -221,7 +188,6 @@ export class Http2Connection {
   #streamErrors = 0;
   /** Memory for the received content of all open calls. */
   #received = 0;
-  #maxReceived: number;
   /** Bytes since the last update of the connection's window. */
   #read = 0;
   #isClosing = false;
@@ -235,10 +201,7 @@ export class Http2Connection {
   /** Takes over a connected socket. The caller handles its errors. */
   constructor(socket: Duplex, options: Http2Options) {
     this.#options = options;
-    this.#maxReceived = options.maxReceived;
-    const isServer = options.open !== undefined;
     this.#frames = new FrameSocket(socket, {
-      isServer,
       waiting: options.waiting,
       handler: {
         receive: (frame) => this.#receive(frame),
@@ -257,37 +220,12 @@ export class Http2Connection {
     });
     const settings = new Uint8Array(12);
     const view = new DataView(settings.buffer);
-    view.setUint16(0, isServer ? SETTING.maxCalls : SETTING.push);
-    view.setUint32(2, isServer ? options.maxCalls : 0);
+    view.setUint16(0, SETTING.maxCalls);
+    view.setUint32(2, options.maxCalls);
     view.setUint16(6, SETTING.initialWindow);
     view.setUint32(8, options.window);
     this.#frames.write({ type: FRAME.settings, content: settings });
     this.#grant(0, CONNECTION_WINDOW - DEFAULT_WINDOW);
-  }
-
-  /**
-   * Sends a request with encoded headers. Only clients may call this. The caller
-   * must set the handler of the call immediately.
-   */
-  request(headers: Uint8Array): Http2Call {
-    const call = this.#add(this.#lastId + 2);
-    call.sendHeaders(headers, false);
-    return call;
-  }
-
-  #add(id: number): Http2Call {
-    const call = new Http2Call(this, { id, window: this.#options.window });
-    this.#lastId = id;
-    this.#calls.set(id, call);
-    return call;
-  }
-
-  /** Call {@linkcode Http2Call.widen} instead. */
-  widen(call: Http2Call, bytes: number): void {
-    // Small frames need several times more memory than their content.
-    this.#maxReceived += 8 * bytes;
-    call.allowance += bytes;
-    this.#grant(call.id, bytes);
   }
 
   /** Refuses new calls, and closes the connection after the open ones. */
@@ -316,12 +254,11 @@ export class Http2Connection {
   }
 
   /** Call {@linkcode Http2Call.cancel} instead. */
-  cancel(call: Http2Call, code: number): boolean {
+  cancel(call: Http2Call, code: number): void {
     if (this.#calls.get(call.id) === call) {
       this.#reset(call.id, code);
       this.#remove(call);
     }
-    return this.#calls.size === 0;
   }
 
   /** Sends as much of a call as the peer and the socket accept. */
@@ -360,10 +297,7 @@ export class Http2Connection {
       if (!isWhole) continue;
       call.parts.shift();
       if (part.isHeld) this.#options.held?.remove(call, bytes.length);
-      if ((flags & FLAG.endStream) === 0) continue;
-      call.isSent = true;
-      if (!isData) return this.#finish(call);
-      if (call.isReceived) return this.#remove(call);
+      if ((flags & FLAG.endStream) !== 0) return this.#finish(call);
     }
     this.#blocked.delete(call);
   }
@@ -428,7 +362,6 @@ export class Http2Connection {
       state,
       fields,
       promised,
-      isRequest: this.#options.open !== undefined,
       receiveWindow: call?.allowance ?? Infinity,
       sendWindow: id === 0 ? this.#window : this.#sendWindow(call),
     });
@@ -440,8 +373,7 @@ export class Http2Connection {
     if (call === undefined) return;
     switch (type) {
       case FRAME.headers:
-        // On a server, these are trailers, which gRPC does not use in requests.
-        call.handler?.headers?.(toHeaders(fields));
+        // These are trailers, which gRPC does not use in requests.
         if ((flags & FLAG.endStream) !== 0) this.#receivedAll(call);
         return;
       case FRAME.data:
@@ -497,14 +429,6 @@ export class Http2Connection {
         return;
       case FRAME.window:
         this.#window += readUint31(content);
-        return;
-      case FRAME.goaway: {
-        // After GOAWAY, a client closes the connection itself.
-        if (this.#options.open !== undefined) return;
-        const code = viewOf(content).getUint32(4);
-        const text = new TextDecoder().decode(content.subarray(8));
-        return this.#options.failed?.(new Http2Error(code, text));
-      }
     }
   }
 
@@ -513,18 +437,20 @@ export class Http2Connection {
     headers: Headers,
     promised: number | undefined,
   ): void {
-    const { maxCalls, open } = this.#options;
+    const { maxCalls, open, window } = this.#options;
     if (this.#isClosing || this.#calls.size >= maxCalls) {
       return this.#reset(id, ERROR.refused);
     }
-    const call = this.#add(id);
+    const call = new Http2Call(this, { id, window });
+    this.#lastId = id;
+    this.#calls.set(id, call);
     call.promised = promised;
     // Set this first, so that an immediate response needs no reset.
     call.isReceived = (flags & FLAG.endStream) !== 0;
     call.received = content.length + RECEIVED_FRAME_BYTES;
     this.#received += call.received;
-    const handler = open?.(call, headers);
-    if (this.#calls.get(id) !== call) return handler?.close();
+    const handler = open(call, headers);
+    if (this.#calls.get(id) !== call) return handler.close();
     call.handler = handler;
     if (call.isReceived) this.#receivedAll(call);
   }
@@ -534,7 +460,6 @@ export class Http2Connection {
     if (this.#calls.get(call.id) !== call) return;
     call.isReceived = true;
     call.handler?.end();
-    if (call.isSent) this.#remove(call);
   }
 
   /** Returns the credit for a DATA frame to the window of the connection. */
@@ -554,7 +479,7 @@ export class Http2Connection {
     const size = length + RECEIVED_FRAME_BYTES;
     this.#received += size;
     call.received += size;
-    if (this.#received > this.#maxReceived) {
+    if (this.#received > this.#options.maxReceived) {
       throw new Http2Error(ERROR.calm, "The requests are too long");
     }
     const taken = call.handler?.data(content);
@@ -624,7 +549,7 @@ export class Http2Connection {
     this.#frames.write({ type: FRAME.goaway, content });
   }
 
-  /** Call {@linkcode Http2Call.flush} instead. */
+  /** Writes the pending frames now, and not at the end of the turn. */
   flush(): void {
     this.#frames.flush();
   }

@@ -135,7 +135,7 @@ export class FrameSocket {
   readonly #schedule = scheduler();
   /** Received bytes that were not handled yet. */
   #rest: Uint8Array = NOTHING;
-  #hasPreface: boolean;
+  #hasPreface = false;
   #work = 0;
   #hasSettings = false;
   /** Bytes of incomplete frames and headers charged to `#waiting`. */
@@ -152,9 +152,8 @@ export class FrameSocket {
   /** Takes over a connected socket. */
   constructor(
     socket: Duplex,
-    { handler, isServer, waiting }: {
+    { handler, waiting }: {
       readonly handler: FrameHandler;
-      readonly isServer: boolean;
       /** See {@linkcode Http2Options.waiting}. */
       readonly waiting: Budget | undefined;
     },
@@ -162,7 +161,6 @@ export class FrameSocket {
     this.#socket = socket;
     this.#handler = handler;
     this.#waiting = waiting;
-    this.#hasPreface = !isServer;
     socket.on("data", (chunk: Uint8Array) => this.#receive(chunk));
     socket.on("drain", () => handler.resume());
     socket.once("end", () => socket.end());
@@ -170,7 +168,6 @@ export class FrameSocket {
       waiting?.remove(socket);
       waiting?.remove(this);
     });
-    if (!isServer) socket.write(new TextEncoder().encode(PREFACE));
   }
 
   /** True while the socket holds too much data to accept more. */

@@ -24,8 +24,6 @@ export type StreamState =
 /** What the rules know about the stream of a frame. */
 export interface Stream {
   readonly state: StreamState;
-  /** True if the peer is the client. */
-  readonly isRequest: boolean;
   /** Bytes that the peer may still send. */
   readonly receiveWindow: number;
   /** Bytes that this side may still send. */
@@ -108,7 +106,7 @@ const RULES: Readonly<Record<number, FrameRule>> = {
     checks: [{
       ...ofConnection(ERROR.protocol, "The peer must not open this stream"),
       states: ["idle"],
-      fails: ({ id }, { isRequest }) => !isRequest || id % 2 === 0,
+      fails: ({ id }) => id % 2 === 0,
     }, {
       ...ofConnection(ERROR.streamClosed, "The peer has ended the stream"),
       fails: (_, { state }) => state === "ended",
@@ -116,7 +114,7 @@ const RULES: Readonly<Record<number, FrameRule>> = {
       // Headers on a reset stream are dropped, but must be decoded first.
       // Counting them as errors limits their number.
       ...ofStream(ERROR.streamClosed, "The stream was reset"),
-      fails: (_, { isRequest, state }) => isRequest && state === "reset",
+      fails: (_, { state }) => state === "reset",
     }, {
       ...ofStream(ERROR.protocol, "A stream depends on itself"),
       states: ["idle", "open"],
@@ -129,8 +127,8 @@ const RULES: Readonly<Record<number, FrameRule>> = {
     }, {
       ...ofStream(ERROR.protocol, "The trailers are malformed"),
       states: ["open"],
-      fails: ({ flags }, { fields, isRequest }) =>
-        isRequest && ((flags & FLAG.endStream) === 0 || !fields.every(isField)),
+      fails: ({ flags }, { fields }) =>
+        (flags & FLAG.endStream) === 0 || !fields.every(isField),
     }, WRONG_LENGTH],
   },
   [FRAME.priority]: {
@@ -160,7 +158,7 @@ const RULES: Readonly<Record<number, FrameRule>> = {
       ),
     ],
   },
-  // Clients cannot push, and our client forbids it.
+  // Clients cannot push.
   [FRAME.push]: { states: [] },
   [FRAME.ping]: { states: ["connection"], hasLength: (length) => length === 8 },
   [FRAME.goaway]: {

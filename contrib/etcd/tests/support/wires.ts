@@ -52,7 +52,10 @@ export function wirePair(): readonly [Wire, Wire] {
   return wires;
 }
 
-export function connect(wire: Wire, options: Partial<Http2Options>): {
+export function connect(
+  wire: Wire,
+  options: Partial<Http2Options> & Pick<Http2Options, "open">,
+): {
   readonly connection: Http2Connection;
   readonly failed: Promise<Http2Error>;
 } {
@@ -62,29 +65,6 @@ export function connect(wire: Wire, options: Partial<Http2Options>): {
   });
   assert(connection !== undefined);
   return { connection, failed };
-}
-
-/** Connects a client with a server. Resolves errors of both connections. */
-export function pair(
-  open: NonNullable<Http2Options["open"]>,
-  serverOptions: Partial<Http2Options> = {},
-): {
-  readonly client: Http2Connection;
-  readonly server: Http2Connection;
-  readonly wires: readonly [Wire, Wire];
-  readonly clientFailed: Promise<Http2Error>;
-  readonly serverFailed: Promise<Http2Error>;
-} {
-  const wires = wirePair();
-  const server = connect(wires[1], { open, ...serverOptions });
-  const client = connect(wires[0], {});
-  return {
-    client: client.connection,
-    server: server.connection,
-    wires,
-    clientFailed: client.failed,
-    serverFailed: server.failed,
-  };
 }
 
 export const turn = (): Promise<void> =>

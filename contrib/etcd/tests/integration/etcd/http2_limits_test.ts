@@ -13,7 +13,6 @@ import {
   connect,
   HEADERS,
   IGNORED,
-  pair,
   turn,
   wirePair,
 } from "../../support/wires.ts";
@@ -31,13 +30,11 @@ describe("An HTTP/2 connection", () => {
       end: () => void call.sendData(new Uint8Array(100_000)),
       close: () => ended.push(headers.get("name") ?? ""),
     });
-    const slow = { ...IGNORED, data: () => new Promise<void>(() => {}) };
     for (const name of ["first", "second"]) {
-      const call = pair(open, { held }).client.request(
-        encodeHeaders({ ...REQUEST, name }),
-      );
-      call.handler = slow;
-      call.end();
+      const [client, server] = wirePair();
+      connect(server, { open, held });
+      const headers = encodeHeaders({ ...REQUEST, name });
+      client.write(joinBytes([START, frame(1, headers, { flags: 5 })]));
       while (held.bytes === 0) await turn();
     }
     while (ended.length === 0) await turn();

@@ -1,10 +1,12 @@
 /** Tests the flow control and the limits of HTTP/2 connections. */
 import { describe, it } from "node:test";
+import { once } from "node:events";
+import { connect as connectHttp2 } from "node:http2";
 import { setImmediate } from "node:timers";
 import { assert, assertEquals } from "@std/assert";
 import { joinBytes } from "../../../../../src/util/bytes.ts";
 import type { CallHandler, Http2Call } from "../../../http2/connection.ts";
-import { ERROR } from "../../../http2/frames.ts";
+import { ERROR, type Http2Error } from "../../../http2/frames.ts";
 import { encodeHeaders } from "../../../http2/hpack.ts";
 import {
   frame,
@@ -17,7 +19,6 @@ import {
   HEADERS,
   IGNORED,
   LIMITS,
-  pair,
   turn,
   wirePair,
 } from "../../support/wires.ts";
@@ -50,73 +51,53 @@ describe("An HTTP/2 connection", () => {
           echoed = echoed.then(() => call.sendData(bytes));
           return echoed;
         },
-        end: () => void echoed.then(() => call.end()),
+        end: () =>
+          void echoed.then(() =>
+            call.sendHeaders(encodeHeaders({ a: "b" }), true)
+          ),
         close() {},
       };
     };
-    const { client, wires } = pair(echo);
+    const [client, server] = wirePair();
+    connect(server, { open: echo });
+    const session = connectHttp2("http://localhost", {
+      createConnection: () => client,
+    });
     const body = Uint8Array.from({ length: 300_000 }, (_, at) => at % 251);
-    const received: number[] = [];
-    const call = client.request(HEADERS);
-    const status = new Promise((resolve) => {
-      call.handler = {
-        headers: (headers) => resolve(headers.get(":status")),
-        data(bytes) {
-          received.push(...bytes);
-          return Promise.resolve();
-        },
-        end() {},
-        close: () => over(),
-      };
-    });
-    let over = () => {};
-    const closed = new Promise<void>((resolve) => {
-      over = resolve;
-    });
-    let isSent = false;
-    void call.sendData(body).then(() => {
-      isSent = true;
-    });
-    call.end();
-    assertEquals(await status, "200");
+    const received: Uint8Array[] = [];
+    const call = session.request({ ":method": "POST" }).end(body);
+    call.on("data", (chunk: Uint8Array) => received.push(chunk));
+    await once(call, "response");
     for (let count = 0; count < 20; count++) await turn();
-    assertEquals(isSent, false);
-    assert(wires[0].sent < 1.01 * LIMITS.window, `${wires[0].sent}`);
+    assert(client.sent < 1.01 * LIMITS.window, `${client.sent}`);
     resume();
-    await closed;
-    assertEquals(new Uint8Array(received), body);
+    await once(call, "end");
+    assertEquals(joinBytes(received), body);
+    session.destroy();
   });
 
-  it("ends if the client sends more than the server allows", async () => {
+  /** Sends DATA frames to a handler that does not read them. */
+  function flood(count: number, length: number): Promise<Http2Error> {
     const slow = { ...IGNORED, data: () => new Promise<void>(() => {}) };
-    const { client, clientFailed, serverFailed, wires } = pair(() => slow);
-    client.request(HEADERS).handler = IGNORED;
-    client.flush();
-    const dataFrame = frame(0, new Uint8Array(16_384));
-    for (let count = 0; count < 4; count++) wires[0].write(dataFrame);
-    const error = await serverFailed;
+    const [client, server] = wirePair();
+    const { failed } = connect(server, { open: () => slow });
+    const frames = Array(count).fill(frame(0, new Uint8Array(length)));
+    client.write(
+      joinBytes([START, frame(1, HEADERS, { flags: 4 }), ...frames]),
+    );
+    return failed;
+  }
+
+  it("ends if the client sends more than the server allows", async () => {
+    const { code, message } = await flood(4, 16_384);
     assertEquals(
-      [error.code, error.message],
+      [code, message],
       [3, "The peer has exceeded the flow-control window"],
     );
-    assertEquals((await clientFailed).code, 3);
   });
 
   it("closes if a flood of small frames exceeds the memory limit", async () => {
-    const slow = { ...IGNORED, data: () => new Promise<void>(() => {}) };
-    const { client, serverFailed, wires } = pair(() => slow);
-    client.request(HEADERS).handler = IGNORED;
-    client.flush();
-    const dataFrame = frame(0, new Uint8Array(1));
-    for (let count = 0; count < 5_000; count++) wires[0].write(dataFrame);
-    assertEquals((await serverFailed).message, "The requests are too long");
-  });
-
-  it("ends if the server does not use HTTP/2", async () => {
-    const { client, clientFailed, wires } = pair(() => IGNORED);
-    client.request(HEADERS).handler = IGNORED;
-    wires[0].push(new TextEncoder().encode("HTTP/1.1 400 Bad Request\r\n"));
-    assertEquals((await clientFailed).message, "The peer does not use HTTP/2");
+    assertEquals((await flood(5_000, 1)).message, "The requests are too long");
   });
 
   it("yields to the event loop while it handles many calls", async () => {

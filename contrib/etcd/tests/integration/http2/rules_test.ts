@@ -47,19 +47,15 @@ class Subject {
   readonly #connection: Http2Connection;
   #errors: string[] = [];
 
-  constructor(role: "server" | "client" = "server") {
+  constructor() {
     this.#connection = new Http2Connection(this.#wire, {
       ...LIMITS,
-      ...role === "server" && { open: (call) => this.#handle(call) },
+      open: (call) => this.#handle(call),
       failed: ({ message }) => this.failure = message,
     });
-    if (role === "client") {
-      const call = this.#connection.request(HEADERS);
-      call.handler = this.#handle(call);
-    }
     this.#connection.flush();
     this.#wire.write = (bytes: Uint8Array) => this.#record(bytes);
-    this.send(role === "server" ? START : frame(4, NOTHING, { id: 0 }));
+    this.send(START);
   }
 
   /** Returns the scope and code of the errors that the frames cause, or "ok". */
@@ -325,23 +321,11 @@ describe("The frame rules", () => {
     assertEquals(subject.finish(malformed(16)), "connection calm");
   });
 
-  it("let a server respond in several steps, but not open a stream", () => {
-    const steps = [":status=103", ":status=200"].map((it) => head(fields(it)));
-    const subject = new Subject("client");
-    const end = head(fields("a=b"), LAST);
-    assertEquals(subject.finish(...steps, data(1), end, reset()), "ok");
-    assertEquals(subject.events, ["dec"]);
-    for (const id of [2, 3]) {
-      const outcome = new Subject("client").finish(head(HEADERS, LAST, id));
-      assertEquals(outcome, "connection protocol");
-    }
-  });
-
   it("give handlers their events in order, whatever frames arrive", () => {
     const draw = drawFrom(1);
     const names = Object.keys(FRAME) as FrameName[];
     for (let round = 0; round < 1_000; round++) {
-      const subject = new Subject(round % 4 === 0 ? "client" : "server");
+      const subject = new Subject();
       subject.send(head());
       for (let count = 0; count < 20 && !subject.failure; count++) {
         const name = names[draw(draw(2) === 0 ? 2 : names.length)] ?? "data";

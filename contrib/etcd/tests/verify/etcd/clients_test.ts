@@ -19,10 +19,7 @@ import { requires } from "../../../../../tests/support/requires.ts";
 import { temporaryDirectory } from "../../../../../tests/support/temporary_directory.ts";
 import { TestProcess } from "../../../../../tests/support/e2e/process.ts";
 
-/**
- * A program with the npm package `etcd3`. It runs on Node, because Deno 2.9 can
- * crash when a server ends an HTTP/2 connection of `node:http2`.
- */
+/** A program for Node with the npm package `etcd3`. */
 const PROGRAM = `
 import { once } from "node:events";
 import { Etcd3 } from "etcd3";
