@@ -72,7 +72,6 @@ const HANDSHAKE_MUTANTS: readonly Mutant[] = [
     what: "an HTTPS client accepts a certificate for another host",
     tests: ["tests/integration/transports/certificates_test.ts"],
     patches: [{
-      file: "transports/node/https_clients.ts",
       find: `isValidFor(parseDer(certificate.raw), host)`,
       replace: `true`,
     }],
