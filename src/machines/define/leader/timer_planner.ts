@@ -29,18 +29,17 @@ const MAX_DUE_TIMERS = 256;
  * run one at a time.
  */
 const MAX_SUSPECTS = 64;
-const NONE: ReadonlySet<string> = new Set();
 
 export class TimerPlanner {
   #term: Term = 0;
   /** When this member learned of the term's leader, on the wall clock. */
   #electedAt = -Infinity;
   /** The timers whose attempt is requested or committed, until they have fired. */
-  #open: ReadonlySet<string> = NONE;
+  #open: Set<string> | undefined;
 
   /** See `DefinedHooks.isWorking`. */
   get isWorking(): boolean {
-    return this.#open.size > 0;
+    return this.#open !== undefined;
   }
 
   enterTerm(term: Term, now: number): void {
@@ -58,10 +57,9 @@ export class TimerPlanner {
     const requests: NamedCall[] = [];
     if (isRewindDue(store, now)) requests.push({ name: REWIND });
     const wasOpen = this.#open;
-    this.#open = NONE;
+    this.#open = undefined;
     // Every member plans after every write, and most groups have no timers.
     if (store.tree(TIMERS) === undefined) return { requests, wakeAt: Infinity };
-    const open = this.#open = new Set<string>();
     for (const { dueAt, id } of scheduledTimers(store)) {
       if (dueAt > now) return { requests, wakeAt: dueAt };
       const { count, term } = readAttempts(store, id);
@@ -73,8 +71,8 @@ export class TimerPlanner {
       const limit = runsAlone ? 1 : isSuspect ? MAX_SUSPECTS : MAX_DUE_TIMERS;
       if (wouldOvertake || requests.length >= limit) break;
       // A request cannot be withdrawn, so repeat it until the timer has fired.
-      if (name === ATTEMPT && isLeaving && !wasOpen.has(id)) break;
-      if (isSuspect) open.add(id);
+      if (name === ATTEMPT && isLeaving && !wasOpen?.has(id)) break;
+      if (isSuspect) (this.#open ??= new Set()).add(id);
       requests.push({ name, input: id });
       if (runsAlone) break;
     }
