@@ -123,7 +123,7 @@ describe("KvMachine.watch()", () => {
         await settle();
         for (const commands of batches) {
           const { revision } = model;
-          reads.mock.resetCalls();
+          const earlier = reads.mock.callCount();
           for (const one of [machine, model]) run(one, ...commands);
           await settle();
           let matchCount = 0;
@@ -132,7 +132,7 @@ describe("KvMachine.watch()", () => {
             assertEquals(seen.splice(0), expected);
             if (expected.length > 0) matchCount++;
           }
-          assertEquals(reads.mock.callCount(), matchCount);
+          assertEquals(reads.mock.callCount() - earlier, matchCount);
         }
         for (const { watch } of watches) await watch.return();
         run(machine, put("a"));

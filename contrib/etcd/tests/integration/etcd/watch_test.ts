@@ -331,7 +331,7 @@ describe("watches of EtcdServer", () => {
           try {
             for (const keys of batches) {
               const first = machine.revision + 1;
-              reads.mock.resetCalls();
+              const earlier = reads.mock.callCount();
               apply(keys.map(put));
               await new Promise((next) => setTimeout(next));
               let matchCount = 0;
@@ -345,7 +345,7 @@ describe("watches of EtcdServer", () => {
                 if (expected.length > 0) matchCount++;
               }
               // One read finds the streams.
-              assertEquals(reads.mock.callCount(), 1 + matchCount);
+              assertEquals(reads.mock.callCount() - earlier, 1 + matchCount);
             }
           } finally {
             for (const { receiver } of clients) receiver.close();
