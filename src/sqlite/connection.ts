@@ -10,6 +10,7 @@ import {
   NO_TEMP_FOLDER,
   NO_TEMP_FOLDER_REASON,
 } from "../../storage/node/sqlite_temp.ts";
+import { resolveLinks } from "../../storage/node/file_system.ts";
 import { quoteName } from "../codec/sql_text.ts";
 import { messageOf } from "../contracts/errors.ts";
 import { isObject } from "../util/is_object.ts";
@@ -97,7 +98,9 @@ export class Connection {
     { extensions = [], setup }: ConnectionOptions,
   ) {
     this.#isReader = mode === "read";
-    const database = new DatabaseSync(path, {
+    // Deno opens no database whose path has a symbolic link.
+    const file = path === ":memory:" ? path : resolveLinks(path);
+    const database = new DatabaseSync(file, {
       readOnly: this.#isReader,
       // This enables only the C function, not `load_extension()` in SQL.
       allowExtension: extensions.length > 0,

@@ -9,6 +9,7 @@
  */
 import { closeSync, existsSync, openSync } from "node:fs";
 import { backup, DatabaseSync } from "node:sqlite";
+import { resolveLinks } from "../../storage/node/file_system.ts";
 import {
   type FileCheck,
   pinFile,
@@ -141,7 +142,7 @@ export class Scratch {
     if (!existsSync(path)) {
       throw new Error("The file does not exist. Copy it to every member");
     }
-    const source = new DatabaseSync(path, { readOnly: true });
+    const source = new DatabaseSync(resolveLinks(path), { readOnly: true });
     try {
       if (source.prepare("SELECT 1 FROM sqlite_schema").all().length === 0) {
         throw new Error(
@@ -149,7 +150,7 @@ export class Scratch {
         );
       }
       // Unlike a file copy, a backup includes the content of the source's WAL.
-      await backup(source, this.#file.path);
+      await backup(source, resolveLinks(this.#file.path));
       // The checks need the program's functions and extensions.
       const { connection } = this;
       const [result] = connection.control("PRAGMA quick_check(1)");

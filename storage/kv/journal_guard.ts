@@ -67,7 +67,7 @@ export function requireJournal(path: string, driver?: Driver): void {
   const header = readUserVersion(file);
   // A writable connection would merge that journal, and a read-only one would
   // leave a journal where there was none.
-  const database = driver?.(path) ??
+  const database = driver?.(file) ??
     connect(file, fs.existsSync(`${file}-wal`));
   try {
     requireSameFile(path, database);
@@ -162,7 +162,7 @@ export class JournalGuard {
       return descriptor;
     };
     const connect = () => {
-      const database = driver(path);
+      const database = driver(resolveLinks(path));
       this.#closers.push(() => database.close());
       return database;
     };

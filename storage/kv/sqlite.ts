@@ -125,15 +125,17 @@ export async function openSqliteKv(
   const { resolveDataPath } = await import("../node/data_path.ts");
   const absolute = resolveDataPath("Cannot open a database: path", path);
   const lock = await folder.lockDatabase(path);
+  // Deno opens no database whose path has a symbolic link.
+  const file = folder.resolveLinks(path);
   let database: SqliteDatabase | undefined;
   let journal: JournalGuard | undefined;
   try {
     return guarded(path, () => {
       requireJournal(path, custom);
-      database = driver(path);
+      database = driver(file);
       folder.requireSameFile(path, database);
       setUp(database, path);
-      ensureTempFolder(driver(path), dirname(absolute));
+      ensureTempFolder(driver(file), dirname(absolute));
       const problems = folder.folderProblems(path);
       const checkFiles = folder.guardDatabase(path);
       journal = new JournalGuard(path, "sqlite", driver);

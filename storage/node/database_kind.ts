@@ -104,7 +104,7 @@ export function listTables(path: string): string[] {
 /** Opens an existing database with the SQLite of the runtime. */
 export function connect(path: string, readOnly: boolean): DatabaseSync {
   const sqlite = process.getBuiltinModule("node:sqlite");
-  return new sqlite.DatabaseSync(path, { readOnly });
+  return new sqlite.DatabaseSync(fs.realpathSync(path), { readOnly });
 }
 
 /** Returns 0 if the path is missing or is not a file. */

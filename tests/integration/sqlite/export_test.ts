@@ -1,6 +1,6 @@
 /** Tests restoring and exporting database backups. */
 import { assertEquals, assertRejects } from "@std/assert";
-import { readdir, readFile, writeFile } from "node:fs/promises";
+import { readdir, readFile, symlink, writeFile } from "node:fs/promises";
 import { DatabaseSync } from "node:sqlite";
 import { before, describe, it } from "node:test";
 import { adminApp } from "@balsa/raft/admin";
@@ -89,6 +89,17 @@ describe("The backup of a database", () => {
       await using db = await openDatabase({ ...alone(), importFrom: file });
       await assertContinues(db);
     }
+  });
+
+  it("is imported and used through symbolic links", async () => {
+    const folder = `${temporaryDirectory()}/link`;
+    await symlink(temporaryDirectory(), folder);
+    const importFrom = `${folder}/db`;
+    const { code, err } = await balsa("export-sqlite", backup, importFrom);
+    assertEquals(code, 0, err);
+    const directory = `${folder}/member`;
+    await using db = await openDatabase({ ...alone(), directory, importFrom });
+    await assertContinues(db);
   });
 
   it("is not exported over a file, or next to an old journal", async () => {

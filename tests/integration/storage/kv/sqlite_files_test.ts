@@ -121,6 +121,15 @@ for (const [kind, open] of Object.entries(ENGINES)) {
       await assertHolds(open(join(folder, "raft.db")), 2);
     });
 
+    it("can be created and reopened in a linked folder", async () => {
+      const link = join(temporaryDirectory(), "link");
+      fs.symlinkSync(temporaryDirectory(), link);
+      const kv = await open(join(link, "raft.db"));
+      await set(kv, 2);
+      await kv.close();
+      await assertHolds(open(join(link, "raft.db")), 2);
+    });
+
     it("are lost when their symbolic link is changed", async () => {
       const [folder, other] = [await leaveKilled(), await leaveKilled()];
       const link = join(temporaryDirectory(), "link.db");
