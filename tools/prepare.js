@@ -24,10 +24,7 @@ import manifest from "../deno.json" with { type: "json" };
 /** The target of the script. If scripts were disabled, Node's error names it. */
 export const COMPILED = "dist/built-by-prepare-script";
 
-const INPUTS = [
-  ...["deno.json", "package.json"],
-  ...["mod.ts", "src", "storage", "transports"],
-];
+const SOURCES = ["mod.ts", "src", "storage", "transports"];
 
 /** Also installs the dependencies, without which inferred types become `any`. */
 const INSTALL =
@@ -57,11 +54,16 @@ export function compile(folder) {
   // Only a copy can have a `node_modules` of its own.
   const cwd = mkdtempSync(join(tmpdir(), "balsa-compile-"));
   try {
-    for (const path of INPUTS) {
+    for (const path of ["deno.json", "package.json", ...SOURCES]) {
       cpSync(path, join(cwd, path), { recursive: true });
     }
     const config = {
-      files: Object.values(manifest.exports),
+      // Entry points are not enough: below `node_modules`, where pnpm may put
+      // temporary files, tsc writes nothing for a file that is only imported.
+      files: globSync("**/*.{js,ts}", {
+        cwd,
+        exclude: manifest.publish.exclude,
+      }),
       compilerOptions: { ...manifest.compilerOptions, ...COMPILER_OPTIONS },
     };
     writeFileSync(join(cwd, "tsconfig.json"), JSON.stringify(config));
