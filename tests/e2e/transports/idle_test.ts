@@ -5,7 +5,7 @@ import { Host } from "../../../src/testing/suites/transport_host.ts";
 import { parseAddress } from "../../../transports/link/channel.ts";
 import { HttpTransport } from "../../../transports/http/mod.ts";
 import { TcpTransport } from "../../../transports/tcp/mod.ts";
-import { leave, openStream } from "../../support/transports/http/http_peer.ts";
+import { openStream } from "../../support/transports/http/http_peer.ts";
 import { freeAddress } from "../../support/ports.ts";
 import {
   completeHandshake,
@@ -54,6 +54,6 @@ it("the HTTP transport accepts at most 64 KiB of unread data from a peer before 
   assertEquals(session.remoteSettings.initialWindowSize, 65_535);
   stream.write(hello);
   assertEquals(await status, 200);
-  await leave(session);
+  session.destroy();
   await target.transport.close();
 });

@@ -21,11 +21,7 @@ import {
   FRAME_KIND,
   writeHeader,
 } from "../../../src/codec/wire.ts";
-import {
-  leave,
-  openStream,
-  PATH,
-} from "../../support/transports/http/http_peer.ts";
+import { openStream, PATH } from "../../support/transports/http/http_peer.ts";
 import {
   RESPONSE_BYTES,
   SecretDialler,
@@ -375,7 +371,7 @@ function openConnection(
   });
   // Otherwise, the member would wait a second for the end of the request.
   stream.on("end", () => stream.end());
-  const left = closed.then(() => leave(session)).then(() => wake());
+  const left = closed.then(() => session.destroy()).then(() => wake());
   return {
     closed: () => left,
     write: (bytes) => void stream.write(bytes),
@@ -452,7 +448,7 @@ async function sendRequest(
     stream.resume();
     stream.end(strangeFrame(draw));
   });
-  await leave(session);
+  session.destroy();
   return { total: 1, damaged: 0 };
 }
 

@@ -28,7 +28,6 @@ import {
   START,
 } from "../../../support/transports/http/http2/raw_client.ts";
 import {
-  leave,
   openStream,
   PATH,
 } from "../../../support/transports/http/http_peer.ts";
@@ -106,7 +105,7 @@ describe("the HTTP port", () => {
     const responded = await status;
     await eventually("a refusal", () => target.refusals.length > count);
     await closed;
-    await leave(session);
+    session.destroy();
     return { status: responded, code: codesSince(count)[0] };
   }
 
@@ -170,7 +169,7 @@ describe("the HTTP port", () => {
         stream.resume();
         stream.end();
       });
-      await leave(session);
+      session.destroy();
       const wanted: readonly number[] = statuses;
       assert(wanted.includes(responded), `${headers[":path"]}: ${responded}`);
     }
@@ -204,7 +203,7 @@ describe("the HTTP port", () => {
       stream.on("response", (headers) => statuses.push(headers[":status"]));
       await new Promise((done) => stream.on("error", done).on("close", done));
     }
-    await leave(session);
+    session.destroy();
     assertEquals(statuses, [404]);
   });
 
@@ -220,7 +219,7 @@ describe("the HTTP port", () => {
       const { remoteWindowSize = 0 } = session.state;
       return window() === WINDOW_BYTES && remoteWindowSize >= WINDOW_BYTES;
     });
-    await leave(session);
+    session.destroy();
   });
 
   it("closes silent connections to make room for new ones", async () => {
@@ -245,7 +244,7 @@ describe("the HTTP port", () => {
       const responded = await status;
       if (responded === 0 || responded === 408) {
         // On a busy host, a handshake can exceed the time limit.
-        await leave(session);
+        session.destroy();
         continue;
       }
       assertEquals(responded, 200);
@@ -254,7 +253,7 @@ describe("the HTTP port", () => {
       // frame, so the target ends the stream.
       stream.write(new Uint8Array(2 * MAX_FRAME_BYTES).fill(255));
       await closed;
-      await leave(session);
+      session.destroy();
     }
     assert(codesSince(count).length >= 200);
     const others = target.received.filter(({ address }) =>
@@ -275,7 +274,7 @@ describe("the HTTP port's timeout", () => {
     const count = target.refusals.length;
     const { session, closed } = openStream(target.address);
     await closed;
-    await leave(session);
+    session.destroy();
     await eventually("a report", () => target.refusals.length > count);
     // If the machine pauses, the target also reports the connection without a
     // stream.
@@ -313,7 +312,7 @@ describe("the HTTP port's timeout", () => {
     await eventually("two reports", () => codesSince(count).length === 2);
     assertEquals(codesSince(count), ["handshakeTimeout", "handshakeTimeout"]);
     await closed;
-    await leave(session);
+    session.destroy();
     await unharmed();
   });
 });

@@ -17,7 +17,6 @@ import { WINDOW_BYTES } from "../../../../transports/http/streams.ts";
 import { present } from "../../../support/present.ts";
 import { freeAddress } from "../../../support/ports.ts";
 import {
-  leave,
   openStream,
   PATH,
 } from "../../../support/transports/http/http_peer.ts";
@@ -69,8 +68,8 @@ describe("the server of the HTTP transport", () => {
     await new Promise((resolve) => {
       other.request({ ":path": "/else" }).once("close", resolve).resume();
     });
-    await leave(other);
-    await leave(session);
+    other.destroy();
+    session.destroy();
     await server.close();
     assertEquals(seen, [`${PATH} 200`, "/else 404"]);
   });
@@ -102,7 +101,7 @@ describe("the server of the HTTP transport", () => {
       read += present((await channel.read())?.length);
     }
     await sending;
-    await leave(session);
+    session.destroy();
     await server.close();
     assertLess(early, 2 * WINDOW_BYTES);
   });

@@ -38,13 +38,3 @@ export function openStream(address: string, tls?: ConnectionOptions): HttpPeer {
   stream.resume();
   return { session, stream, status, closed };
 }
-
-/** Destroys a session outside of its callbacks. Otherwise Deno would crash. */
-export function leave(session: ClientHttp2Session): Promise<void> {
-  return new Promise((resolve) => {
-    setTimeout(() => {
-      session.destroy();
-      resolve();
-    }, 0);
-  });
-}

@@ -26,10 +26,7 @@ import { HttpTransport } from "../../../../transports/http/mod.ts";
 import { StreamChannel } from "../../../../transports/http/stream_channel.ts";
 import { TcpTransport } from "../../../../transports/tcp/mod.ts";
 import type { TcpTransportOptions } from "../../../../transports/tcp/mod.ts";
-import {
-  leave,
-  openStream,
-} from "../../../support/transports/http/http_peer.ts";
+import { openStream } from "../../../support/transports/http/http_peer.ts";
 import { freeAddress, LONG_TIMEOUT } from "../../../support/ports.ts";
 import { type Edit, Relay } from "../../../support/transports/relay.ts";
 import {
@@ -212,7 +209,7 @@ describe("A host with a shared secret", () => {
     const peer = { from: "a:1", deployment: DEPLOYMENT, target: address };
     stream.write(encodeHello(peer));
     assertEquals(await status, 403);
-    await leave(session);
+    session.destroy();
     assertEquals(codesOf(target), ["wrongSecret"]);
     await close(target);
   });
@@ -233,12 +230,12 @@ describe("A host with a shared secret", () => {
     dialler.finish(await send(dialler.proof));
     const hello = dialler.record(encodeHello(peer));
     await send(hello);
-    await leave(session);
+    session.destroy();
     const again = openStream(address);
     again.stream.write(dialler.proof);
     again.stream.write(hello);
     await again.closed;
-    await leave(again.session);
+    again.session.destroy();
     assertEquals(codesOf(target), ["wrongSecret"]);
     await close(target);
   });
