@@ -18,9 +18,10 @@ export const CONTENT_TYPE = "application/vnd.balsa.frames";
 
 /**
  * The flow-control window. With the HTTP/2 default of 64 KiB, the sender would
- * stall several times per batch of entries.
+ * stall several times per batch of entries. The runtimes renew a window only after
+ * half of it is used, so a distant host can rely on 4 MiB per round trip.
  */
-export const WINDOW_BYTES: number = 4 << 20;
+export const WINDOW_BYTES: number = 8 << 20;
 
 /** HTTP status of each refusal code. */
 export const STATUS_OF: Readonly<Record<RefusalCode, number>> = {
