@@ -124,7 +124,7 @@ describe("The supported versions", () => {
     assertEquals([`>=${oldest("Bun")}`, `>=${oldest("Node")}`], [bun, node]);
     assertMentions(
       page,
-      ...present(manifest.peerDependencies.hono.match(/[\d.]+/g)),
+      ...manifest.peerDependencies.hono.replaceAll("^", "").split(" || "),
     );
   });
 
