@@ -1,4 +1,6 @@
 // A state machine that keeps account balances in its own SQLite database.
+import { realpathSync } from "node:fs";
+import { basename, dirname, join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import type {
   CommittedCommand,
@@ -18,7 +20,7 @@ export class Accounts
     amount: z.int(),
   });
   appliedIndex = 0;
-  readonly #path: string;
+  #path: string;
   #db!: DatabaseSync;
 
   constructor(path: string) {
@@ -26,6 +28,8 @@ export class Accounts
   }
 
   open(): void {
+    // Deno's SQLite refuses a path with a symbolic link.
+    this.#path = join(realpathSync(dirname(this.#path)), basename(this.#path));
     this.#db = new DatabaseSync(this.#path);
     this.#db.exec(`
       PRAGMA journal_mode = WAL;
