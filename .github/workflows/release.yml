@@ -62,7 +62,7 @@ jobs:
       - uses: ./.github/actions/setup
       # JSR takes the sources of the checked-out commit, so no artifact is
       # involved. Deno skips versions that are already published.
-      - run: deno publish
+      - run: deno task release:jsr
 
   npm:
     needs: [package, ci, executables]

@@ -23,6 +23,7 @@ import { untilOk } from "../../support/waiting.ts";
 
 const PRODUCTION = "docs/deployment/production.md";
 const TUTORIAL = "docs/getting-started/service.md";
+const PUBLISH = quote("deno.json", /"(npx .* publish)"/);
 const CLI = quote("docs/deployment/admin.md", /`(deno run .*\/cli)`/);
 
 const project = temporaryDirectory();
@@ -72,7 +73,7 @@ describe("The JSR package", () => {
     env["JSR_URL"] = `http://127.0.0.1:${registry.addr.port}`;
     // `deno task check` covers the types.
     const flags = "--allow-dirty --no-check --no-provenance --token=test";
-    await run(`deno publish ${flags}`, ".");
+    await run(`${PUBLISH} ${flags}`, ".");
     save("deno.json", "{}");
     await run(quote("RELEASING.md", /^ *(deno add jsr:.*)/m));
     await run(quote(TUTORIAL, /^(deno add .*)/m));

@@ -55,7 +55,11 @@ const CHECKS: Readonly<Record<string, readonly string[]>> = {
     ...findFiles("{tests,contrib/*/tests}/verify/**/*.ts"),
   ],
   // `types` has checked the same files.
-  "publish": [deno, "publish", "--dry-run", "--allow-dirty", "--no-check"],
+  "publish": [...[deno, "task", "release:jsr"], ...[
+    "--dry-run",
+    "--allow-dirty",
+    "--no-check",
+  ]],
   "types:pages": [deno, "check", ...PAGES],
   // This configuration declares no runtime's API.
   "types:core": [deno, "check", "--config=tools/core.json", "src/core/mod.ts"],
