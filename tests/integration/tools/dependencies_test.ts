@@ -93,10 +93,13 @@ describe("the lock files, once Deno has added @std/assert from JSR", () => {
   };
 
   async function deno(args: string, cwd = clone): Promise<string> {
-    const command = [Deno.execPath(), ...args.split(" ")];
+    return await run([Deno.execPath(), ...args.split(" ")], cwd);
+  }
+
+  async function run(command: string[], cwd: string): Promise<string> {
     const { code, err, out } = await new TestProcess(command, { cwd, env })
       .ended;
-    assertEquals(code, 0, `deno ${args}: ${err}`);
+    assertEquals(code, 0, `${command.join(" ")}: ${err}`);
     return out;
   }
 
@@ -110,7 +113,9 @@ describe("the lock files, once Deno has added @std/assert from JSR", () => {
     };
     writeFileSync(join(cwd, "deno.json"), JSON.stringify(manifest));
     writeFileSync(join(cwd, "mod.ts"), code);
-    await deno("publish --no-check --no-provenance --token=test", cwd);
+    const { command } = readJson("deno.json").tasks["release:jsr"];
+    const flags = ["--no-check", "--no-provenance", "--token=test"];
+    await run([...command.split(" "), ...flags], cwd);
   }
 
   // Without the flag, Deno would first download all locked npm packages.

@@ -130,7 +130,12 @@ describe("The supported versions", () => {
 
   it("are the same in every command, workflow and page", () => {
     const minor = oldest("Node")?.replace(/\.0$/, "");
-    assertEquals(findAll("deno@[0-9]+[.][0-9.]*[0-9]"), [`deno@${deno}`]);
+    // The task `release:jsr` publishes with an earlier version.
+    assertEquals(
+      findAll("deno@[0-9]+[.][0-9.]*[0-9]( publish)?")
+        .filter((found) => !found.endsWith(" publish")),
+      [`deno@${deno}`],
+    );
     assertEquals(
       findAll("task: .* (deno|bun|node): [0-9.]+").map((it) =>
         it.split(", ")[1]

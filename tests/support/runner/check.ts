@@ -32,6 +32,8 @@ const typeTests = findFiles("{tests,contrib/*/tests}/**/*.ts")
   .filter((path) => TYPE_ASSERTION.test(readFileSync(path, "utf8")));
 const codeBlocks = writeCodeBlocks();
 
+const DRY_RUN = ["--dry-run", "--allow-dirty", "--no-check"];
+
 /** The slowest come first, so that the cores finish together. */
 const CHECKS: Readonly<Record<string, readonly string[]>> = {
   "types": [
@@ -55,11 +57,7 @@ const CHECKS: Readonly<Record<string, readonly string[]>> = {
     ...findFiles("{tests,contrib/*/tests}/verify/**/*.ts"),
   ],
   // `types` has checked the same files.
-  "publish": [...[deno, "task", "release:jsr"], ...[
-    "--dry-run",
-    "--allow-dirty",
-    "--no-check",
-  ]],
+  "publish": [deno, "task", "release:jsr", ...DRY_RUN],
   "types:pages": [deno, "check", ...PAGES],
   // This configuration declares no runtime's API.
   "types:core": [deno, "check", "--config=tools/core.json", "src/core/mod.ts"],
