@@ -1,7 +1,7 @@
 // A counter that Durable Objects in three regions replicate. POST adds one.
 import { defineMachine } from "@balsa/raft";
 import { durableGroup } from "@balsa/raft/durable-object";
-import * as z from "zod";
+import * as z from "zod/mini";
 
 const counter = durableGroup({
   binding: "MEMBER",
