@@ -228,7 +228,7 @@ const SWITCHES = [
  */
 export function resolveConfig(overrides: ConfigOverrides): CoreConfig {
   const config = { ...DEFAULT_CONFIG };
-  for (const name of Object.keys(config)) {
+  for (const name of [...Object.keys(config), PROFILE]) {
     // Unlike spreading, this finds getters and inherited options.
     const value: unknown = Reflect.get(overrides, name);
     if (value !== undefined || name in overrides) {

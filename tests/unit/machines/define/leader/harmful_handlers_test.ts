@@ -240,7 +240,7 @@ describe("the backstop on the wall clock", () => {
       const { commands, queries } = follower;
       for (const label of ["returns", "throws"]) {
         const [slow, fast] = [commands.work(label), commands.work("fast")];
-        assertCode(await world.error(slow), "tooSlow", "work", "limit");
+        assertCode(await world.error(slow), "tooSlow", "work", "Split");
         await world.value(fast);
         assertCode(await world.error(queries.scan(label)), "tooSlow", "scan");
       }
