@@ -108,7 +108,8 @@ export const newQueue = defineMachine({
         limit: z.int().min(1).max(100).default(100),
       }),
       run: ({ jobs }, { after, limit, status }) =>
-        jobs.index("byStatus").page({ prefix: [status], after, limit }),
+        jobs.index("byStatus")
+          .page({ prefix: [status], after, limit, allowPartial: true }),
     },
     cursor: (_state, _input, { cursor }) => cursor, // For readers of the feed
   },

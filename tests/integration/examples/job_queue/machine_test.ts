@@ -116,6 +116,24 @@ describe("the job queue", () => {
     assertEquals(last.next, undefined);
   });
 
+  it("lists jobs that are too large for one answer", async () => {
+    const cluster = await startTestCluster(newQueue, { size: 1 });
+    running.push(cluster);
+    const { commands, queries } = cluster.member(1);
+    const body = "語".repeat(65_536);
+    for (let n = 0; n < 100; n++) await commands.add({ body });
+
+    let count = 0;
+    let after: string | undefined;
+    do {
+      const page = await queries.list({ status: "ready", after });
+      count += page.entries.length;
+      after = page.next;
+    } while (after !== undefined);
+
+    assertEquals(count, 100);
+  });
+
   it("cancels the timer of an acknowledged job", async () => {
     const { cluster, one } = await startService();
     await one.commands.add({ body: "easy" });
