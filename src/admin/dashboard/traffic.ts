@@ -54,15 +54,12 @@ export class Traffic {
   #current(kind: "read" | "write"): Slot {
     const slots = this.#slots[kind];
     const number = currentNumber();
-    let slot = slots.get(number);
-    if (slot === undefined) {
-      slot = { count: 0, totalMs: 0, failed: 0 };
-      slots.set(number, slot);
+    return slots.getOrInsertComputed(number, () => {
       for (const old of slots.keys()) {
         if (old < number - SLOTS) slots.delete(old);
       }
-    }
-    return slot;
+      return { count: 0, totalMs: 0, failed: 0 };
+    });
   }
 }
 

@@ -35,8 +35,7 @@ export class StartFailures {
   async find(entry: CatalogEntry): Promise<MemberId[]> {
     if (entry.stage !== "bootstrapping") return [];
     const { clock } = this.#host;
-    const askedAt = this.#askedAt.get(entry) ?? clock.now();
-    this.#askedAt.set(entry, askedAt);
+    const askedAt = this.#askedAt.getOrInsert(entry, clock.now());
     if (clock.now() - askedAt < ASK_MS) return [];
     if (this.#catalog.status().role !== "leader") return [];
     const answers = await Promise.all(

@@ -84,8 +84,7 @@ export class StepProblems {
   /** Must be called repeatedly while an entry is unfinished. */
   reportIfStuck(entry: CatalogEntry, isOngoing: IsOngoing): void {
     const now = this.#host.clock.now();
-    const since = this.#pendingSince.get(entry) ?? now;
-    this.#pendingSince.set(entry, since);
+    const since = this.#pendingSince.getOrInsert(entry, now);
     // A large backup can take minutes to load, and its call has a time limit.
     const isStuck = entry.stage !== "restoring" && now - since > STUCK_MS;
     const message = entry.stage === "unclaimed"
