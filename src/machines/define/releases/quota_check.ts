@@ -12,6 +12,7 @@
  */
 import { QUOTA_ADVICE } from "../../../contracts/problem_list.ts";
 import { formatBytes } from "../../../util/format_bytes.ts";
+import { nameOption, phrase, type Words } from "../../../util/phrase.ts";
 import type { Forecast } from "./forecast.ts";
 
 export interface QuotaUsage {
@@ -32,7 +33,7 @@ export function findAllowance(maxStateBytes: number): number {
 }
 
 export class QuotaCheck {
-  refusal: string | undefined;
+  refusal: Words | undefined;
   readonly #usage: QuotaUsage;
   /** Once the release has passed: the predicted peak, and the growth still to come. */
   #granted: { readonly size: number; readonly pending: number } | undefined;
@@ -81,7 +82,8 @@ export class QuotaCheck {
     const to = formatBytes(size);
     const max = formatBytes(quota);
     const when = rewrite.total < rewrite.peak ? " before it shrinks" : "";
+    const advice = nameOption("limits.maxStateBytes", QUOTA_ADVICE);
     this.refusal =
-      `This release would grow the state from ${from} to ${to}${when}, and this member's quota is ${max}. ${QUOTA_ADVICE}`;
+      phrase`This release would grow the state from ${from} to ${to}${when}, and this member's quota is ${max}. ${advice}`;
   }
 }
