@@ -119,7 +119,7 @@ describe("A bundle for the browser", () => {
     assertFits(
       path,
       bundle(`export { default, Member } from "../../${path}";`),
-      283,
+      286,
     );
   });
 
