@@ -68,7 +68,12 @@ import { EventStream } from "../host/reports/event_stream.ts";
 import { watchFeed } from "../host/feed/watch.ts";
 import { isLeadership } from "../host/context/announcer.ts";
 import { stopError } from "../host/context/stop_reasons.ts";
-import { explainDraining, explainStop } from "../host/health/explanation.ts";
+import {
+  explainDraining,
+  explainStop,
+  type WordedExplanation,
+} from "../host/health/explanation.ts";
+import { phrase } from "../util/phrase.ts";
 import { drained } from "../host/health/status.ts";
 import type {
   BackupOptions,
@@ -312,13 +317,19 @@ export class RemoteGroup<C, R, Q, A, E>
   }
 
   explain(): Explanation {
+    const { reasons, serving } = this.explainWithFields();
+    return { serving, reasons: reasons.map(String) };
+  }
+
+  explainWithFields(): WordedExplanation {
     const { explanation: { reasons, serving }, status } = this.#view;
+    // A phrase from another thread has its parts, but not its class.
+    const sent = reasons.map((words) => phrase`${words}`);
     const own = this[PROBLEMS].review().map(formatProblem);
-    const explanation = { serving, reasons: [...reasons, ...own] };
-    const all = this.#isDraining
-      ? explainDraining(status, explanation)
-      : explanation;
-    return { serving, reasons: all.reasons.map(String) };
+    const all = { serving, reasons: [...sent, ...own] };
+    return this.#isDraining
+      ? { ...explainDraining(status, all), serving }
+      : all;
   }
 
   drain(): void {

@@ -106,7 +106,7 @@ export class ServedGroup {
     const { now, notify } = this.#options;
     const at = now();
     const status = group.status();
-    const explanation = group.explain();
+    const explanation = group.explainWithFields();
     const names = {
       commands: Object.keys(group.commands),
       queries: Object.keys(group.queries),

@@ -1,3 +1,5 @@
+import { explainWithFields } from "../../../src/host/access.ts";
+import { partsOf } from "../../../src/util/phrase.ts";
 import { describe, it } from "node:test";
 import { assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { Journal } from "../../support/host/machines.ts";
@@ -20,5 +22,8 @@ describe("A group in a worker", () => {
       assertEquals([draining, ready], [true, false]);
       assertEquals(host.status().draining, true);
       assertMatch(group.explain().reasons.join(), /is shutting down/);
+      // The dashboard shows a reason only if it has no private part.
+      const parts = explainWithFields(group).reasons.flatMap(partsOf);
+      assertEquals(parts.filter((part) => part.publicText), []);
     }));
 });
