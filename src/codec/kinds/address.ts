@@ -54,7 +54,9 @@ export function parseAddress(text: string): HostPort {
 /** Returns true for a `host:port` or a WebSocket URL that peers can dial. */
 export function isPeerAddress(text: string): boolean {
   // A URL cannot have the zone of an IPv6 address.
-  const url = parseHostPort(text) ? `ws://${text.replace(/%.*\]/, "]")}` : text;
+  const url = parseHostPort(text)
+    ? `ws://${text.replace(/%[^%\]]*\]/, "]")}`
+    : text;
   return isWebSocketUrl(url) && ADDRESS.safeParse(text).success;
 }
 
