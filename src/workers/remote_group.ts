@@ -73,7 +73,7 @@ import {
   explainStop,
   type WordedExplanation,
 } from "../host/health/explanation.ts";
-import { phrase } from "../util/phrase.ts";
+import { phrase, worded } from "../util/phrase.ts";
 import { drained } from "../host/health/status.ts";
 import type {
   BackupOptions,
@@ -313,7 +313,10 @@ export class RemoteGroup<C, R, Q, A, E>
   }
 
   problems(): readonly Problem[] {
-    return [...this.#view.problems, ...this[PROBLEMS].review()];
+    const sent = this.#view.problems.map(([problem, words]) =>
+      typeof words === "string" ? problem : { ...problem, ...worded`${words}` }
+    );
+    return [...sent, ...this[PROBLEMS].review()];
   }
 
   explain(): Explanation {

@@ -14,6 +14,7 @@ import type { CallNames, NamedCall } from "../contracts/named_calls.ts";
 import { isObject } from "../util/is_object.ts";
 import type { RpcChannel, ThreadCall } from "./rpc_channel.ts";
 import type { Problem } from "../contracts/problems.ts";
+import { phraseOf, type Words } from "../util/phrase.ts";
 import { setNewest } from "../util/maps.ts";
 import type { WordedExplanation } from "../host/health/explanation.ts";
 
@@ -38,7 +39,8 @@ export type GroupReply<T> = readonly [result: T, appliedIndex: LogIndex];
 export interface ServedState {
   readonly status: GroupStatus;
   readonly explanation: WordedExplanation;
-  readonly problems: readonly Problem[];
+  /** Each with the fields of its message, which cloning would drop. */
+  readonly problems: readonly (readonly [Problem, Words])[];
   /** The methods of `commands` and `queries`. */
   readonly names: CallNames;
   /** A lower bound on the capture time, by the main thread's clock. */
@@ -111,7 +113,9 @@ export class ServedGroup {
       commands: Object.keys(group.commands),
       queries: Object.keys(group.queries),
     };
-    const problems = group.problems();
+    const problems = group.problems().map((problem) =>
+      [problem, phraseOf(problem)] as const
+    );
     notify({ status, explanation, problems, names, at, lastEvents });
   }
 

@@ -1,7 +1,8 @@
-import { explainWithFields } from "../../../src/host/access.ts";
-import { partsOf } from "../../../src/util/phrase.ts";
 import { describe, it } from "node:test";
 import { assertEquals, assertMatch, assertRejects } from "@std/assert";
+import { explainWithFields } from "../../../src/host/access.ts";
+import { partsOf, phraseOf } from "../../../src/util/phrase.ts";
+import { MemoryStorage } from "../../../storage/memory.ts";
 import { Journal } from "../../support/host/machines.ts";
 import { until } from "../../support/waiting.ts";
 import { withWorkerGroup } from "./worker_group.ts";
@@ -13,6 +14,18 @@ describe("A group in a worker", () => {
       await until(() => logger.problems.length > 0);
       assertMatch(logger.problems.join(), /^error member 1 failed: machineF/);
     }));
+
+  it("keeps the paths in its problems private", () => {
+    const space = () => {
+      throw new Error("/srv/secret");
+    };
+    return withWorkerGroup(new Journal(), {}, async ({ group }) => {
+      await until(() => group.problems().length > 0);
+      const parts = group.problems().map(phraseOf).flatMap(partsOf);
+      const hidden = parts.filter((part) => part.publicText);
+      assertEquals(hidden.map(({ text }) => text), ["/srv/secret"]);
+    }, () => Object.assign(new MemoryStorage(), { space }));
+  });
 
   it("is not ready while its host drains, but serves calls", () =>
     withWorkerGroup(new Journal(), {}, async ({ group, host }) => {

@@ -1,5 +1,6 @@
 /** A group of one member in a worker, for tests that need no network. */
 import type { ExtendedMachine } from "../../../src/contracts/state_machine.ts";
+import type { Storage } from "../../../src/contracts/storage.ts";
 import type { GroupOptions } from "../../../src/host/options.ts";
 import type { GroupOf } from "../../../src/host/raft_group.ts";
 import { WorkerHost } from "../../../src/workers/mod.ts";
@@ -21,12 +22,13 @@ export async function withWorkerGroup<Machine extends AnyMachine>(
   machine: Machine,
   limits: GroupOptions<never, never, never, never>["limits"],
   test: (scene: WorkerScene<Machine>) => Promise<void>,
+  storage: () => Storage = () => new MemoryStorage(),
 ): Promise<void> {
   const address = "127.0.0.1:1";
   const machines = { only: (): AnyMachine => machine };
   const thread = new LocalThread<undefined>({
     machines,
-    storage: () => new MemoryStorage(),
+    storage,
     transport: () => new SilentTransport(),
   });
   const logger = new RecordingLogger();
