@@ -51,15 +51,16 @@ const COMPILER_OPTIONS = {
  * @param {string} folder
  */
 export function compile(folder) {
+  // pnpm may put temporary files below `node_modules`, where tsc would take the
+  // sources for a dependency.
+  const [temporary] = tmpdir().split(/[\\/]node_modules\b/);
   // Only a copy can have a `node_modules` of its own.
-  const cwd = mkdtempSync(join(tmpdir(), "balsa-compile-"));
+  const cwd = mkdtempSync(join(temporary, "balsa-compile-"));
   try {
     for (const path of ["deno.json", "package.json", ...SOURCES]) {
       cpSync(path, join(cwd, path), { recursive: true });
     }
     const config = {
-      // Entry points are not enough: below `node_modules`, where pnpm may put
-      // temporary files, tsc writes nothing for a file that is only imported.
       files: globSync("**/*.{js,ts}", {
         cwd,
         exclude: manifest.publish.exclude,
