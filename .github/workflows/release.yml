@@ -62,7 +62,8 @@ jobs:
       - uses: ./.github/actions/setup
       # JSR takes the sources of the checked-out commit, so no artifact is
       # involved. Deno skips versions that are already published.
-      - run: deno task release:jsr
+      # Later versions of Deno first download a tool that a registry may lack.
+      - run: npx -y deno@2.9.6 publish
 
   npm:
     needs: [package, ci, executables]

@@ -20,10 +20,10 @@ import { freeAddress, freePorts } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { untilOk } from "../../support/waiting.ts";
+import { readPublishCommand } from "../../support/publish_command.ts";
 
 const PRODUCTION = "docs/deployment/production.md";
 const TUTORIAL = "docs/getting-started/service.md";
-const PUBLISH = quote("deno.json", /"(npx .* publish)"/);
 const CLI = quote("docs/deployment/admin.md", /`(deno run .*\/cli)`/);
 
 const project = temporaryDirectory();
@@ -73,7 +73,7 @@ describe("The JSR package", () => {
     env["JSR_URL"] = `http://127.0.0.1:${registry.addr.port}`;
     // `deno task check` covers the types.
     const flags = "--allow-dirty --no-check --no-provenance --token=test";
-    await run(`${PUBLISH} ${flags}`, ".");
+    await run(`${readPublishCommand().join(" ")} ${flags}`, ".");
     save("deno.json", "{}");
     await run(quote("RELEASING.md", /^ *(deno add jsr:.*)/m));
     await run(quote(TUTORIAL, /^(deno add .*)/m));

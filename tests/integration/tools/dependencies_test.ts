@@ -11,6 +11,7 @@ import {
 import { startRegistry } from "../../support/e2e/jsr_registry.ts";
 import { TestProcess } from "../../support/e2e/process.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { readPublishCommand } from "../../support/publish_command.ts";
 
 interface Dependent {
   readonly dependencies?: readonly string[];
@@ -113,9 +114,8 @@ describe("the lock files, once Deno has added @std/assert from JSR", () => {
     };
     writeFileSync(join(cwd, "deno.json"), JSON.stringify(manifest));
     writeFileSync(join(cwd, "mod.ts"), code);
-    const { command } = readJson("deno.json").tasks["release:jsr"];
     const flags = ["--no-check", "--no-provenance", "--token=test"];
-    await run([...command.split(" "), ...flags], cwd);
+    await run([...readPublishCommand(), ...flags], cwd);
   }
 
   // Without the flag, Deno would first download all locked npm packages.

@@ -130,7 +130,7 @@ describe("The supported versions", () => {
 
   it("are the same in every command, workflow and page", () => {
     const minor = oldest("Node")?.replace(/\.0$/, "");
-    // The task `release:jsr` publishes with an earlier version.
+    // The release workflow publishes with an earlier version.
     assertEquals(
       findAll("deno@[0-9]+[.][0-9.]*[0-9]( publish)?")
         .filter((found) => !found.endsWith(" publish")),

@@ -10,6 +10,7 @@ import { chooseConfig } from "../../../tools/choose_config.ts";
 import { temporaryDirectory } from "../temporary_directory.ts";
 import { writeCodeBlocks } from "./code_blocks.ts";
 import { CORES, denoRun, finish, refuse, runJobs } from "./jobs.ts";
+import { readPublishCommand } from "../publish_command.ts";
 
 const deno = process.execPath;
 const config = `--config=${chooseConfig()}`;
@@ -57,7 +58,7 @@ const CHECKS: Readonly<Record<string, readonly string[]>> = {
     ...findFiles("{tests,contrib/*/tests}/verify/**/*.ts"),
   ],
   // `types` has checked the same files.
-  "publish": [deno, "task", "release:jsr", ...DRY_RUN],
+  "publish": [...readPublishCommand(), ...DRY_RUN],
   "types:pages": [deno, "check", ...PAGES],
   // This configuration declares no runtime's API.
   "types:core": [deno, "check", "--config=tools/core.json", "src/core/mod.ts"],
