@@ -18,7 +18,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import manifest from "../deno.json" with { type: "json" };
 
 /** The target of the script. If scripts were disabled, Node's error names it. */
@@ -53,7 +53,7 @@ const COMPILER_OPTIONS = {
 export function compile(folder) {
   // pnpm may put temporary files below `node_modules`, where tsc would take the
   // sources for a dependency.
-  const [temporary] = tmpdir().split(/[\\/]node_modules\b/);
+  const [temporary] = resolve(tmpdir()).split(/[\\/]node_modules(?:[\\/]|$)/);
   // Only a copy can have a `node_modules` of its own.
   const cwd = mkdtempSync(join(temporary, "balsa-compile-"));
   try {
