@@ -354,7 +354,7 @@ export class SimClients {
     if (
       reply.outcome !== "ok" && isRaftError(reply.error, "machineFailed") &&
       !handlers?.mayBeRefused &&
-      // Unlike a bug, the refusal of a release has no cause.
+      // The error for a refused release has no `cause`, but that for a bug has.
       !(handlers?.hasExceededQuota && reply.error.cause === undefined)
     ) {
       const action = `answer the query ${describeData(tracked.query)}`;

@@ -17,6 +17,9 @@ import { balsa, withServer } from "../../support/cli/run.ts";
 import { parseInShell } from "../../support/cli/shell.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { mangled, padded, samples } from "../../support/spellings.ts";
+import type { DefinedMachine } from "../../../mod.ts";
+
+type NewCounter = () => DefinedMachine<{ add(): void }, { total(): number }>;
 
 function start(clientAddress?: string) {
   return startMember({
@@ -87,8 +90,7 @@ describe("The URL of an app", () => {
     },
     "/app/groups/a/move/": (url) =>
       moveGroup("a", { from: { url }, to: { url } }),
-    // deno-lint-ignore no-explicit-any
-    "/app/": async (url) => await (connect(url) as any).queries.total(),
+    "/app/": async (url) => await connect<NewCounter>(url).queries.total(),
   };
 
   for (const [path, read] of Object.entries(readers)) {

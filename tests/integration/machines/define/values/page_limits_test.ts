@@ -299,7 +299,7 @@ describe("A page without allowPartial", () => {
     const leader = startWith([""]);
     work = (rows) => {
       for (const view of [rows, rows.index("byRank")]) {
-        // @ts-expect-error The types exclude it too.
+        // @ts-expect-error The types also forbid `offset` with `allowPartial`.
         assert.throws(() => view.page({ ...PARTIAL, offset: 0 }), /excludes/);
         assert.throws(() => view.entries(PARTIAL as never), /no option/);
         assert.deepEqual(
