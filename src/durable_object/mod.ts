@@ -4,8 +4,8 @@
  * module needs no `nodejs_compat`. It is tested under workerd, but not on
  * Cloudflare's network.
  *
- * This entry point is **experimental**: its API and its data formats may change
- * in any release.
+ * This entry point is **experimental**: its API may change in any release. Its
+ * stored data and backups open in every later release.
  *
  * @example A counter in three regions
  * ```ts

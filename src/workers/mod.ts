@@ -3,8 +3,8 @@
  * thread starts a {@linkcode WorkerHost}, and each worker calls
  * {@linkcode runWorker}. See `docs/guides/hosts.md`.
  *
- * This entry point is **experimental**: its API and its data formats may change
- * in any release.
+ * This entry point is **experimental**: its API may change in any release. Its
+ * stored data and backups open in every later release.
  *
  * @example A key-value store in a worker thread
  * ```ts

@@ -1,6 +1,6 @@
 /**
- * Checks that nothing stable depends on an experimental feature, whose data a
- * later release may be unable to read.
+ * Checks that nothing stable depends on an experimental feature, whose API may
+ * change in any release.
  */
 import { globSync, readFileSync } from "node:fs";
 import { dirname } from "node:path";
