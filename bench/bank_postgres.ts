@@ -51,22 +51,27 @@ export function postgresClient(urls: string[]): Actions {
   const [primary = ""] = urls;
   const sql = postgres(primary, { max: 1 });
   const pools: Record<number, Bank> = {};
-  const settle = async () => {
-    const [flushed] = await sql`select pg_current_wal_flush_lsn() as lsn`;
-    await until(async () => {
-      const standbys = await sql`
-        select from pg_stat_replication
-        where sync_state = 'quorum' and replay_lsn >= ${flushed?.["lsn"]}`;
-      return standbys.length === urls.length - 1;
-    }, { what: "see both synchronous standbys catch up", everyMs: 50 });
-  };
   return {
     ...callerActions((size) => pools[size] ??= openPool(primary, size)),
     open: () => sql.unsafe(SCHEMA),
     vacuum: () => sql`vacuum analyze`,
-    settle,
+    settle: () => awaitStandbys(sql, urls.length - 1),
     ledgers: () => Promise.all(urls.map(readLedger)),
   };
+}
+
+/** Waits until the synchronous standbys have applied what the primary has. */
+export async function awaitStandbys(
+  sql: postgres.Sql,
+  count: number,
+): Promise<void> {
+  const [flushed] = await sql`select pg_current_wal_flush_lsn() as lsn`;
+  await until(async () => {
+    const standbys = await sql`
+      select from pg_stat_replication
+      where sync_state = 'quorum' and replay_lsn >= ${flushed?.["lsn"]}`;
+    return standbys.length === count;
+  }, { what: "see both synchronous standbys catch up", everyMs: 50 });
 }
 
 function openPool(url: string, max: number): Bank {

@@ -26,12 +26,14 @@ import { killAll, prepareRuntime, RUNTIMES } from "./processes.ts";
 import { measureRows } from "./rows.ts";
 import { measureRuntimes } from "./runtimes.ts";
 import { type Context, measureServers } from "./servers.ts";
+import { measureSqlite } from "./sqlite.ts";
 import { formatTable } from "./stats.ts";
 import { measureWorkers } from "./workers.ts";
 import { messageOf } from "../src/contracts/errors.ts";
 
 const MEASURE = {
   postgres: measurePostgres,
+  sqlite: measureSqlite,
   library: measureLibrary,
   rows: measureRows,
   server: measureServers,
@@ -45,13 +47,14 @@ const MEASURE = {
   distant: measureDistant,
 };
 const PARTS = Object.keys(MEASURE) as (keyof typeof MEASURE)[];
-/** These parts need Postgres or `node:sqlite`, so they do not run by default. */
-const OPTIONAL_PARTS = ["postgres", "distant"];
+/** These parts need Postgres, dqlite or `node:sqlite`, so they do not run by default. */
+const OPTIONAL_PARTS = ["postgres", "sqlite", "distant"];
 const DEFAULT_PARTS = PARTS.filter((part) => !OPTIONAL_PARTS.includes(part));
 
 const USAGE = `\
 Usage: deno task bench [--only PART,…] [--peers] [--quick | --write] [--data DIR]
                        [--runtime RUNTIME] [--rounds N] [--seconds N]
+                       [--beside CHECKOUT]
 
 Runtimes: ${RUNTIMES.join(", ")}
 Parts: ${DEFAULT_PARTS.join(", ")}
@@ -70,12 +73,16 @@ const settings = z.object({
   seconds: z.coerce.number().positive().optional(),
   data: z.string().default(tmpdir()),
   write: z.boolean().default(false),
+  beside: z.string().optional(),
 }).refine(
   (it) => !(it.quick && it.write),
   "Cannot write the results of --quick: they are not reliable",
 ).refine(
-  (it) => it.peers || !it.write,
+  (it) => it.peers || !it.write || it.only.join() === "sqlite",
   "Cannot write the results without --peers: the tables would lose their rows",
+).refine(
+  (it) => it.beside === undefined || it.only.join() === "sqlite" && !it.write,
+  "Cannot use --beside: it needs --only sqlite, and no --write",
 );
 
 /** @throws {TypeError} If an option is unknown or has a wrong value. */
@@ -91,6 +98,7 @@ function readSettings(): z.infer<typeof settings> {
       seconds: { type: "string" },
       data: { type: "string" },
       write: { type: "boolean" },
+      beside: { type: "string" },
     },
   });
   const { data, error } = settings.safeParse(values);
@@ -107,7 +115,7 @@ async function main(): Promise<void> {
     process.exitCode = 2;
     return;
   }
-  const { data, help, only, peers: withPeers, quick, write } = given;
+  const { beside, data, help, only, peers: withPeers, quick, write } = given;
   if (help) return console.log(USAGE);
   let peers = "";
   try {
@@ -129,17 +137,21 @@ async function main(): Promise<void> {
   try {
     const runtime = prepareRuntime(given.runtime, directory);
     const context: Context = {
-      ...{ runtime, directory, withPeers, isQuick: quick },
+      ...{ runtime, directory, withPeers, beside, isQuick: quick },
       rounds: given.rounds ?? (quick ? 1 : 3),
       seconds: given.seconds ?? (quick ? 1 : 2),
     };
-    const machine = await describeMachine(runtime, directory) + peers;
-    console.log(machine);
-    if (write) writeFigures(RESULTS, "machine", machine);
+    const machine = await describeMachine(runtime, directory);
+    console.log(machine + peers);
+    if (write && withPeers) writeFigures(RESULTS, "machine", machine + peers);
     for (const part of only) {
       for (const table of await MEASURE[part](context)) {
         console.log(`\n${table.title}:\n\n${formatTable(table)}`);
         if (write) writeFigures(RESULTS, table.title, formatTable(table));
+      }
+      // This part can be written alone, so it names its own commit and host.
+      if (write && part === "sqlite") {
+        writeFigures(RESULTS, "SQLite's machine", machine);
       }
     }
     if (write) writeHeadlines();

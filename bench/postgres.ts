@@ -19,7 +19,7 @@ import {
 } from "./servers.ts";
 import { spread, sum, type Table } from "./stats.ts";
 
-type Ask = (action: string, input?: unknown) => Promise<unknown>;
+export type Ask = (action: string, input?: unknown) => Promise<unknown>;
 type Load = Pick<BankLoad, "callers" | "work">;
 
 /** A process that makes calls. */
@@ -40,7 +40,7 @@ const LOADS: readonly Load[] = [
   { work: "transfers", callers: 1 },
 ];
 /** More connections share more flushes, but also compete for locks and cores. */
-const POOL_SIZES = [4, 16, 64];
+export const POOL_SIZES: readonly number[] = [4, 16, 64];
 const WARMUP_SECONDS = 2;
 
 const LEDGER: z.ZodType<Ledger> = z.object({
@@ -100,7 +100,8 @@ export async function measurePostgres(context: Context): Promise<Table[]> {
   return [requestTable("Postgres", rows, postgres.name)];
 }
 
-function startClient(
+/** Starts a process that calls the servers at `urls`. */
+export function startClient(
   runtime: Runtime,
   command: string,
   urls: readonly unknown[],

@@ -32,6 +32,8 @@ export interface Context {
   readonly rounds: number;
   /** Duration of a single measurement. */
   readonly seconds: number;
+  /** Another checkout, whose SQLite is measured as well. */
+  readonly beside?: string | undefined;
 }
 
 /** A server to measure. */
