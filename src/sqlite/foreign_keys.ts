@@ -21,8 +21,9 @@ export interface Effects {
 }
 
 type RunQuery = (sql: string, ...values: string[]) => SqlValue[][];
-/** The number of rows for each missing parent key. */
-type Orphans = Map<unknown, unknown> | "mismatch";
+/** Each orphan's missing value and row, then the names from `MISSING_KEYS`. */
+type Key = [orphans: SqlValue[][], ...names: SqlValue[]];
+type Orphans = Key[] | "mismatch";
 
 const TABLES = "SELECT name, rootpage FROM sqlite_schema WHERE type = 'table'";
 /** Lets a commit pass. Only safe if `checkCommit` looks for orphans itself. */
@@ -39,16 +40,19 @@ const REFERENCES = `
   FROM sqlite_schema s, pragma_foreign_key_list(s.name, 'main') k
   WHERE s.type = 'table' AND k."table" = ? COLLATE NOCASE GROUP BY s.name, k.id`;
 /**
- * For each key of a table: a query for its values that have no parent. SQLite's
+ * For each key of a table, in the order of declaration: a query for its orphans,
+ * and the names of its columns, its parent and the table's primary key. SQLite's
  * own check reports only rowids, which a rebuild changes.
  */
 const MISSING_KEYS = `
-  SELECT format('SELECT %s AS value FROM main."%w" c',
-      group_concat(format('c."%w"', k."from"), ' || '','' || '), ?) ||
+  SELECT format('SELECT hex(value), hex(id) FROM (SELECT %s value, %s id FROM main."%w" c',
+      group_concat(format('c."%w"', k."from"), ' || '','' || '), ifnull(t.id, 'c._rowid_'), ?) ||
     iif(count(p.name), format(' WHERE NOT EXISTS (SELECT 1 FROM main."%w" p WHERE %s)', k."table",
-      group_concat(format('p."%w" = +c."%w"', p.name, k."from"), ' AND ')), '')
-  FROM pragma_foreign_key_list(?, 'main') k LEFT JOIN pragma_table_xinfo(k."table", 'main') p
-    ON ifnull(p.name = k."to" COLLATE NOCASE, p.pk = k.seq + 1) GROUP BY k.id`;
+      group_concat(format('p."%w" = +c."%w"', p.name, k."from"), ' AND ')), '') ||
+    ') WHERE value NOTNULL', lower(group_concat(k."from")), lower(k."table"), lower(t.id)
+  FROM (SELECT group_concat(format('c."%w"', name), ' || '','' || ') id FROM pragma_table_info(?, 'main') WHERE pk) t,
+    pragma_foreign_key_list(?, 'main') k LEFT JOIN pragma_table_xinfo(k."table", 'main') p
+    ON ifnull(p.name = k."to" COLLATE NOCASE, p.pk = k.seq + 1) GROUP BY k.id ORDER BY k.id DESC`;
 
 export class ForeignKeys {
   /** True if a statement was refused only because the keys are on. */
@@ -63,6 +67,8 @@ export class ForeignKeys {
   readonly #oldOrphans: [table: unknown, rootPage: unknown, Orphans][] = [];
   /** The root pages of the tables that need no scan, which would block the member. */
   #unaffected: Map<unknown, unknown> | undefined;
+  /** The root pages of the scanned tables that still have their rowids. */
+  readonly #kept = new Set<unknown>();
   readonly #changed = new Set<string>();
   #maySwitch = false;
 
@@ -88,6 +94,7 @@ export class ForeignKeys {
 
   /** Runs a statement that only works between two transactions. */
   runOutsideTransaction(sql: string): void {
+    if (sql === "VACUUM") this.#kept.clear();
     const [isDeferred] = this.#query("SELECT * FROM pragma_defer_foreign_keys");
     this.#query(FORGET_VIOLATIONS);
     for (const statement of ["COMMIT", sql, "BEGIN"]) this.#query(statement);
@@ -122,11 +129,9 @@ export class ForeignKeys {
     for (const table of tables) {
       const rootPage = this.#unaffected?.get(table);
       if (!this.#unaffected?.delete(table)) continue;
-      this.#oldOrphans.push([
-        table,
-        rootPage,
-        this.#findOrphans(String(table)),
-      ]);
+      const orphans = this.#findOrphans(String(table));
+      this.#oldOrphans.push([table, rootPage, orphans]);
+      this.#kept.add(rootPage);
     }
   }
 
@@ -137,13 +142,12 @@ export class ForeignKeys {
     for (const [table, rootPage] of this.#query(TABLES)) {
       if (this.#unaffected?.has(table)) continue;
       // A rebuilt table keeps its name, and a renamed one its root page.
-      const [, , before] = old.find(([name]) => name === table) ??
+      const [, page, before = []] = old.find(([name]) => name === table) ??
         old.find(([, page]) => page === rootPage) ?? [];
       if (before === "mismatch") continue;
       const after = this.#findOrphans(String(table));
-      const isOld = ([key, count]: unknown[]) =>
-        Number(count) <= Number(before?.get(key) ?? 0);
-      if (after !== "mismatch" && [...after].every(isOld)) continue;
+      const isKept = page === rootPage && this.#kept.has(page);
+      if (after !== "mismatch" && areOld(after, before, { isKept })) continue;
       throw new SqlError(
         SQLITE.foreignKey,
         after === "mismatch"
@@ -177,6 +181,7 @@ export class ForeignKeys {
 
   /** With the keys on, rebuilding a table would cascade to its child rows. */
   #checkDrop(table: string): void {
+    this.#kept.delete(this.#queryMap(TABLES).get(table));
     if (!this.areOn) return;
     const [child] =
       this.#findChildren(table).find(([name]) => name !== table) ??
@@ -208,18 +213,39 @@ export class ForeignKeys {
   #findOrphans(table: string): Orphans {
     try {
       const check = "SELECT 1 FROM pragma_foreign_key_check(?, 'main') LIMIT 1";
-      if (this.#query(check, table).length === 0) return new Map();
+      if (this.#query(check, table).length === 0) return [];
     } catch (error) {
       if (!/foreign key mismatch/.test(String(error))) throw error;
       return "mismatch";
     }
-    const keys = this.#query(MISSING_KEYS, table, table).join(" UNION ALL ");
-    return this.#queryMap(
-      `SELECT hex(value), count(value) FROM (${keys}) GROUP BY 1`,
-    );
+    return this.#query(MISSING_KEYS, table, table, table)
+      .map(([select, ...names]) => [this.#query(String(select)), ...names]);
   }
 
   #queryMap(sql: string): Map<unknown, unknown> {
     return new Map(this.#query(sql).map(([key, value]) => [key, value]));
   }
+}
+
+/**
+ * True if each orphan is an old one: the same row, with the same missing value in
+ * the same foreign key.
+ *
+ * A row is known by its primary key, or else by its rowid. If a rebuild leaves
+ * neither, only the number of rows is compared. A foreign key is known by its
+ * columns, then by its parent, then by its position, since each can change.
+ */
+function areOld(after: Key[], before: Key[], table: { isKept: boolean }) {
+  const hasIds = table.isKept || (after[0]?.[3] ?? false) === before[0]?.[3];
+  const name = (key: number, [value, id]: SqlValue[]) =>
+    `${key} ${value} ${hasIds && id}`;
+  const ids = before.flatMap(([rows], at) => rows.map((row) => name(at, row)));
+  const unclaimed = Map.groupBy(ids, String);
+  return after.every(([rows, columns, parent], position) => {
+    const likeness = before.map(([, ...old], at) =>
+      4 * +(old[0] === columns) + 2 * +(old[1] === parent) + +(at === position)
+    );
+    const key = likeness.indexOf(Math.max(...likeness));
+    return rows.every((row) => unclaimed.get(name(key, row))?.pop());
+  });
 }

@@ -153,7 +153,7 @@ function listOrphans(db: DatabaseSync): string[] {
     selectPlain(
       db,
       `
-      SELECT t.parent, row_number() OVER (PARTITION BY t.parent) n
+      SELECT t.parent, t.rowid
       FROM pragma_foreign_key_check('${it}') k JOIN ${it} t ON t.rowid = k.rowid`,
     ).map((row) => it + JSON.stringify(row))
   );
