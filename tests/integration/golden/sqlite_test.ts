@@ -6,6 +6,7 @@ import { it } from "node:test";
 import { assertArrayIncludes, assertEquals } from "@std/assert";
 import { useDurableObjectKv } from "@balsa/raft/storage/kv";
 import { encodeCbor } from "../../../src/codec/cbor.ts";
+import { APPS } from "../../support/golden/apps/frozen.ts";
 import { CRASHES, describeCrashes } from "../../support/golden/crashes.ts";
 import { withPeer } from "../../support/golden/peer.ts";
 import { RECOVERIES } from "../../support/golden/recoveries.ts";
@@ -23,7 +24,7 @@ it("has a sample for every folder of golden files", () => {
   const names = [...SAMPLES, ...SQLITE_SAMPLES].map(({ name }) => name);
   for (const version of readdirSync(RELEASES)) {
     assertArrayIncludes(
-      [...names, CRASHES, RECOVERIES],
+      [...names, APPS, CRASHES, RECOVERIES],
       readdirSync(join(RELEASES, version)),
     );
   }

@@ -5,18 +5,18 @@
  *
  * @module
  */
-import { execFileSync, spawnSync } from "node:child_process";
-import { mkdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import { spawnSync } from "node:child_process";
+import { readFileSync, statSync, writeFileSync } from "node:fs";
 import { cp, writeFile } from "node:fs/promises";
 import { basename, join } from "node:path";
 import process from "node:process";
 import { describe, it } from "node:test";
-import { brotliCompressSync, brotliDecompressSync, constants } from "node:zlib";
 import { assertEquals } from "@std/assert";
 import { systemClock } from "../../../src/util/clock.ts";
 import { chooseConfig } from "../../../tools/choose_config.ts";
 import { bundle } from "../../../tools/programs.ts";
 import { temporaryDirectory } from "../temporary_directory.ts";
+import { pack, unpack } from "./archive.ts";
 import {
   type Engine,
   ENGINES,
@@ -34,13 +34,6 @@ export const CRASHES = "crashes";
 
 const VICTIM = "tests/support/golden/crash_victim.ts";
 const BACKUP = "target.backup";
-/** With this window, the directories of an archive share their common bytes. */
-const BROTLI = {
-  params: {
-    [constants.BROTLI_PARAM_LGWIN]: 24,
-    [constants.BROTLI_PARAM_QUALITY]: 9,
-  },
-};
 
 /** The outcome of a restart after each step, by operation. */
 type Outcomes = Record<string, unknown[]>;
@@ -71,21 +64,7 @@ export async function freezeCrashes(
       if (`${stdout}` === "finished") break;
     }
   }
-  const flags = [
-    "--exclude=lock-*",
-    "--owner=0",
-    "--group=0",
-    "--numeric-owner",
-  ];
-  const tar = execFileSync("tar", [...flags, "-cf", "-", "."], {
-    cwd: root,
-    maxBuffer: Infinity,
-  });
-  mkdirSync(folder, { recursive: true });
-  writeFileSync(
-    join(folder, `${engine}.tar.br`),
-    brotliCompressSync(tar, BROTLI),
-  );
+  pack(root, join(folder, `${engine}.tar.br`));
   writeFileSync(
     join(folder, `${engine}.json`),
     `${JSON.stringify(outcomes)}\n`,
@@ -98,14 +77,7 @@ export function unpackCrashes(
   engine: Engine,
   operation: string,
 ): { readonly backupFile: string; readonly directories: string[] } {
-  const cwd = temporaryDirectory();
-  const input = brotliDecompressSync(
-    readFileSync(join(folder, `${engine}.tar.br`)),
-  );
-  execFileSync("tar", ["-xf", "-", `./${BACKUP}`, `./${operation}`], {
-    cwd,
-    input,
-  });
+  const cwd = unpack(join(folder, `${engine}.tar.br`), BACKUP, operation);
   const steps = readOutcomes(folder, engine)[operation] ?? [];
   return {
     backupFile: join(cwd, BACKUP),

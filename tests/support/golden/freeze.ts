@@ -9,6 +9,8 @@ import { join } from "node:path";
 import process from "node:process";
 import manifest from "../../../deno.json" with { type: "json" };
 import { temporaryDirectory } from "../temporary_directory.ts";
+import { APPS, freezeApp } from "./apps/frozen.ts";
+import { ALL_APPS } from "./apps/list.ts";
 import { recordNewFiles } from "./checksums.ts";
 import { type Engine, ENGINES } from "./crash_program.ts";
 import { CRASHES, freezeCrashes } from "./crashes.ts";
@@ -35,6 +37,7 @@ await freezeRecoveries(join(folder, MOVES.name), join(folder, RECOVERIES));
 for (const engine of Object.keys(ENGINES) as Engine[]) {
   await freezeCrashes(engine, join(folder, CRASHES));
 }
+for (const app of ALL_APPS) await freezeApp(app, join(folder, APPS));
 cpSync(folder, target, { recursive: true });
 recordNewFiles();
 console.log(target);

@@ -63,7 +63,7 @@ const DENO_ONLY: readonly RegExp[] = [
   /^tests\/integration\/storage\/file_modes_test/,
   /^tests\/integration\/verify\/conformance\/main_test/,
   /^tests\/e2e\/(?:cli|durable_object|environment|leaks|simulator|storage|upgrade)\//,
-  /^tests\/verify\/(?:catalog|member|mutants|rpc|soak)\//,
+  /^tests\/verify\/(?:catalog|golden|member|mutants|rpc|soak)\//,
   /^tests\/(?:e2e|verify)\/(?:docs|package|sqlite|transports)\//,
   /^tests\/(?:e2e|verify)\/(?:admin\/(?!listener\/)|examples\/(?!kv\/)|machines\/(?!threads_test))/,
   /^tests\/(?:e2e|verify)\/(?:chaos\/network_faults|examples\/kv\/(?:adapters|dashboard|example|proxy))_test/,
