@@ -11,11 +11,8 @@ import type { Effects } from "./foreign_keys.ts";
 export interface Rules {
   /** If false, foreign keys do not cascade, and are checked only at commit. */
   readonly foreignKeys?: boolean | undefined;
-  /**
-   * True for a call forwarded by another member. Such calls must not use
-   * recursive queries.
-   */
-  readonly isForwarded?: boolean;
+  /** If true, SQLite refuses every write. */
+  readonly readOnly?: boolean | undefined;
   /**
    * True inside `Scratch.isolate`, which undoes commits and the state of the
    * connection.
@@ -62,6 +59,7 @@ const PLAIN_ACTIONS: ReadonlySet<number> = new Set([
   AUTH.SELECT,
   AUTH.READ,
   AUTH.FUNCTION,
+  AUTH.RECURSIVE,
   ...WRITES,
 ]);
 /** Allowed PRAGMAs: those that leave no state on the connection. */
@@ -86,15 +84,12 @@ const LOCAL_TABLES =
 /** Returns the reason to refuse an action, if there is one. */
 export function findDenial(
   action: SqlAction,
-  { isForwarded, isIsolated }: Rules,
+  { isIsolated }: Rules,
   { hasWritten, isReader }: Readonly<
     Record<"hasWritten" | "isReader", boolean>
   >,
 ): string | undefined {
   const { code, first, schema, second } = action;
-  if (isForwarded && code === AUTH.RECURSIVE) {
-    return "Cannot run a recursive query for another member";
-  }
   const source = code === AUTH.CREATE_VTABLE ? second ?? "" : first;
   if (!isReader && isLocal(code, source)) {
     return `Cannot use ${source} in a write or transaction, because it describes one member instead of the database. Read it with all() or get()`;

@@ -10,17 +10,15 @@ import {
   NO_TEMP_FOLDER,
   NO_TEMP_FOLDER_REASON,
 } from "../../storage/node/sqlite_temp.ts";
-import { resolveLinks } from "../../storage/node/file_system.ts";
 import { quoteName } from "../codec/sql_text.ts";
 import { messageOf } from "../contracts/errors.ts";
 import { isObject } from "../util/is_object.ts";
-import { closedError } from "./files.ts";
 import { type Effects, ForeignKeys } from "./foreign_keys.ts";
 import { guardFunctions, narrow } from "./functions.ts";
 import { readPreview } from "./preview.ts";
 import { SqlError, SQLITE, withErrcode, withPlace } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
-import type { DatabaseOptions, SqlValue } from "./types.ts";
+import type { SqlFunctions, SqlValue } from "./types.ts";
 import { escapeResults, readsWholeText, unescapeText } from "./whole_text.ts";
 import {
   AUTH,
@@ -39,11 +37,10 @@ export type RawResult = readonly [
   lastInsertRowid: number | bigint,
 ];
 
-export type SqlOutcome = { readonly value: unknown } | {
-  readonly error: unknown;
-};
-
-export type ConnectionOptions = Pick<DatabaseOptions, "extensions" | "setup">;
+export interface ConnectionOptions {
+  readonly extensions?: readonly string[] | undefined;
+  readonly setup?: ((connection: SqlFunctions) => void) | undefined;
+}
 
 /** Methods that are missing from Deno 2.9's type declarations. */
 interface NewerMethods {
@@ -67,12 +64,6 @@ const WRITER_PRAGMAS = [
 const MAY_WRITE = /^pragma\b|^(?!select\b)[^]*\breturning\b/i;
 
 export class Connection {
-  /**
-   * True if the latest transaction only read and wrote rows, with no PRAGMA,
-   * schema change or recursive query (which might never end). Only plain
-   * statements are cached, because the authorizer runs only at prepare time.
-   */
-  isPlain = true;
   /** Set after an error that leaves the file in an unknown state. */
   failure: SqlError | undefined;
   readonly #database: DatabaseSync & NewerMethods;
@@ -81,6 +72,12 @@ export class Connection {
   readonly #prepared = new Map<string, [StatementSync, string[]]>();
   readonly #own = new Map<string, StatementSync>();
   #rules: Rules = {};
+  /**
+   * True if the latest transaction only read and wrote rows, with no PRAGMA or
+   * schema change. Only plain statements are cached, because the authorizer
+   * runs only at prepare time.
+   */
+  #isPlain = true;
   #hasWritten = false;
   #keys: ForeignKeys | undefined;
   #effects: Effects = { written: new Set() };
@@ -92,15 +89,14 @@ export class Connection {
    */
   #thrown: { readonly error: unknown } | undefined;
 
+  /** @param path Has no symbolic link, because Deno would refuse it. */
   constructor(
     path: string,
     mode: "read" | "write",
     { extensions = [], setup }: ConnectionOptions,
   ) {
     this.#isReader = mode === "read";
-    // Deno opens no database whose path has a symbolic link.
-    const file = path === ":memory:" ? path : resolveLinks(path);
-    const database = new DatabaseSync(file, {
+    const database = new DatabaseSync(path, {
       readOnly: this.#isReader,
       // This enables only the C function, not `load_extension()` in SQL.
       allowExtension: extensions.length > 0,
@@ -137,7 +133,7 @@ export class Connection {
 
   /** Also false after an automatic rollback, as with `OR ROLLBACK`. */
   get isInTransaction(): boolean {
-    return this.#database.isOpen && this.#database.isTransaction;
+    return this.#database.isTransaction;
   }
 
   /** True if the latest transaction may succeed with its foreign keys off. */
@@ -149,7 +145,7 @@ export class Connection {
   /** Runs one of the application's statements. */
   run(statement: Statement): RawResult {
     if (this.#isReader) {
-      this.isPlain = true;
+      this.#isPlain = true;
       return [...this.#execute(statement), 0, 0];
     }
     const counters = "SELECT total_changes(), changes(), last_insert_rowid()";
@@ -202,11 +198,12 @@ export class Connection {
     const areKeysOn = foreignKeys && keys !== "off";
     this.#rules = rules;
     this.#hasWritten = false;
-    this.isPlain = areKeysOn && !rules.isIsolated;
+    this.#isPlain = areKeysOn && !rules.isIsolated;
     // Reset first, because the queries below can fail.
     this.#keys = undefined;
-    if (!this.isPlain) this.#prepared.clear();
+    if (!this.#isPlain) this.#prepared.clear();
     if (!areKeysOn) this.#database.exec("PRAGMA foreign_keys = OFF");
+    if (rules.readOnly) this.#database.exec("PRAGMA query_only = ON");
     this.control("BEGIN");
     return this.#keys = new ForeignKeys(this.query, areKeysOn, foreignKeys);
   }
@@ -219,9 +216,8 @@ export class Connection {
   /** Rolls the transaction back, unless it has committed. */
   end(): void {
     if (this.isInTransaction) this.control("ROLLBACK");
-    if (!this.#keys?.areOn && this.#database.isOpen) {
-      this.#database.exec("PRAGMA foreign_keys = ON");
-    }
+    if (!this.#keys?.areOn) this.#database.exec("PRAGMA foreign_keys = ON");
+    if (this.#rules.readOnly) this.#database.exec("PRAGMA query_only = OFF");
   }
 
   /** Throws if the application could not run a statement. Does not run it. */
@@ -269,14 +265,6 @@ export class Connection {
     }
   }
 
-  /** Writes the WAL to the file, and returns its number of frames. */
-  checkpoint(): number {
-    // TRUNCATE would be several times slower, and erase the page numbers.
-    const [busy, frameCount] = this.control("PRAGMA wal_checkpoint(RESTART)");
-    if (busy === 0n && Number(frameCount) >= 0) return Number(frameCount);
-    throw new Error("SQLite has refused a checkpoint");
-  }
-
   /** Runs an internal statement, and returns its first row. */
   control(sql: string): readonly SqlValue[] {
     return this.query(sql)[0] ?? [];
@@ -288,7 +276,6 @@ export class Connection {
 
   /** Runs an internal statement, and returns all its rows. */
   readonly query = (sql: string, ...values: string[]): SqlValue[][] => {
-    if (!this.#database.isOpen) throw closedError();
     try {
       if (this.#own.size > MAX_PREPARED) this.#own.clear();
       const statement = this.#own.get(sql) ?? this.#prepare(sql);
@@ -313,7 +300,7 @@ export class Connection {
       this.#thrown ??= { error };
     }
     this.#isRunningUserSql = false;
-    if (!this.isPlain || this.#prepared.size > MAX_PREPARED) {
+    if (!this.#isPlain || this.#prepared.size > MAX_PREPARED) {
       this.#prepared.clear();
     }
     if (this.#thrown !== undefined) throw this.#thrown.error;
@@ -370,7 +357,7 @@ export class Connection {
 
   /** Records what a statement does, and returns the verdict for SQLite. */
   #authorize(action: SqlAction): number {
-    this.isPlain &&= isPlainAction(action);
+    this.#isPlain &&= isPlainAction(action);
     if (action.code === AUTH.SELECT) this.#selectCount++;
     recordEffect(this.#effects, action);
     if (this.#rules.isIsolated && isTuning(action)) return AUTH.IGNORE;
@@ -397,7 +384,11 @@ export class Connection {
       return new SqlError(errcode, NO_TEMP_FOLDER_REASON);
     }
     let message = messageOf(cause);
-    if (errcode === SQLITE.readOnly) message += ". Use run() for writes";
+    if (errcode === SQLITE.readOnly) {
+      message += this.#isReader
+        ? ". Use run() for writes"
+        : ". Remove readOnly";
+    }
     if (message.startsWith("cannot VACUUM")) message += ". Use vacuum()";
     if (message.startsWith("no such module")) {
       message += ". Add it to the option extensions of this member";

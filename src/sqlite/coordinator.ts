@@ -1,6 +1,6 @@
 /**
- * Both ends of the two requests that a writer sends to the leader: claiming a
- * turn, and forwarding calls. Either may be lost or duplicated.
+ * Both ends of the requests that a writer sends to the leader: claiming a turn,
+ * renewing it, and forwarding calls. Each may be lost or duplicated.
  *
  * @module
  */
@@ -13,9 +13,9 @@ import type { Clock } from "../util/clock.ts";
 import { isObject } from "../util/is_object.ts";
 import { noop } from "../util/tasks.ts";
 import { isInstance } from "../util/realm.ts";
-import type { SqlOutcome } from "./connection.ts";
 import type { Part } from "../codec/sqlite_format.ts";
 import type { SqliteMachine } from "./machine.ts";
+import type { SqlOutcome } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
 import { Turns } from "./turns.ts";
 import type { SqlValue } from "./types.ts";
@@ -24,7 +24,7 @@ export type SqliteGroup = RaftGroup<
   Part,
   boolean,
   Statement,
-  SqlOutcome,
+  SqlOutcome | null,
   never
 >;
 
@@ -57,6 +57,7 @@ const REQUEST = z.union([
     )),
   }),
   z.strictObject({ member: z.int(), turnMs: z.number() }),
+  z.strictObject({ renews: z.int() }),
 ]);
 
 export class Coordinator {
@@ -93,6 +94,10 @@ export class Coordinator {
       const bytes = Uint8Array.fromBase64(String(data));
       const request = parseWith(REQUEST, decodeCbor(bytes));
       if (!this.isLeader) return null;
+      if ("renews" in request) {
+        this.#turns.extend(request.renews);
+        return null;
+      }
       const version = "turnMs" in request
         ? await this.#grant(request.member, request.turnMs)
         : await take(request).then(() => machine.summary.version);
@@ -112,6 +117,13 @@ export class Coordinator {
     const member = this.#group.id;
     if (this.isLeader) return await this.#grant(member, turnMs) !== null;
     return await this.#ask({ member, turnMs }, () => false);
+  }
+
+  /** Restarts the timer of this member's turn, if it has one. */
+  renewTurn(): void {
+    const renews = this.#group.id;
+    if (this.isLeader) this.#turns.extend(renews);
+    else this.#send({ renews }, noop);
   }
 
   /** Resolves when the batch's receipt has arrived, or is no longer expected. */
@@ -139,22 +151,23 @@ export class Coordinator {
 
   /** The leader responds with its version, which this member then waits for. */
   #ask(request: object, isDone: () => boolean): Promise<boolean> {
-    const { members } = this.#group.status();
-    const address = members.find(({ id }) => id === this.#leader)?.address;
     let version = Infinity;
-    if (address !== undefined) {
-      const data = encodeCbor(request).toBase64();
-      this.#group.host.request(address, this.#requestName, data).then(
-        (response) => {
-          if (typeof response === "number") version = response;
-          this.#wake();
-        },
-        noop,
-      );
-    }
+    this.#send(request, (response) => {
+      if (typeof response === "number") version = response;
+      this.#wake();
+    });
     return this.#until(() =>
       isDone() || this.#machine.summary.version >= version
     );
+  }
+
+  #send(request: object, receive: (response: unknown) => void): void {
+    const { members } = this.#group.status();
+    const address = members.find(({ id }) => id === this.#leader)?.address;
+    if (address === undefined) return;
+    const data = encodeCbor(request).toBase64();
+    this.#group.host.request(address, this.#requestName, data)
+      .then(receive, noop);
   }
 
   async #grant(member: number, turnMs: number): Promise<number | null> {

@@ -4,17 +4,19 @@
  * @module
  */
 import * as z from "zod/mini";
-import { checkOptions, wholeNumber } from "../codec/options.ts";
+import { resolveLinks } from "../../storage/node/file_system.ts";
+import { checkOptions } from "../codec/options.ts";
 import { messageOf, RaftError } from "../contracts/errors.ts";
 import { READ_OPTIONS, WAIT_OPTIONS } from "../host/calls/call_options.ts";
 import type { WaitOptions } from "../host/options.ts";
-import { accessOf } from "../host/access.ts";
+import { noop } from "../util/tasks.ts";
 import { sleep } from "../util/timers.ts";
-import type { Connection, RawResult } from "./connection.ts";
+import type { RawResult } from "./connection.ts";
 import type { SqliteGroup } from "./coordinator.ts";
 import type { SqliteMachine } from "./machine.ts";
 import { migrate } from "./migrations.ts";
 import { createSqlAccess } from "./operator.ts";
+import { Reader } from "./reader.ts";
 import { Scope } from "./scope.ts";
 import { SqlError, withCallerStack } from "./sql_error.ts";
 import {
@@ -43,9 +45,6 @@ import {
 
 /** Default timeout of the calls that can rewrite the whole database. */
 export const LONG_TIMEOUT_MS = 600_000;
-/** Default turn length for a transaction with `retry: false`. */
-const SINGLE_TURN_MS = 2_000;
-export const LONG_TURN_MS = 30_000;
 const DRAIN_MS = 1_000;
 
 const WRITE = { ...WAIT_OPTIONS, foreignKeys: z.boolean() };
@@ -55,7 +54,7 @@ const QUERY = {
   arrays: z.boolean(),
   consistency: READ_OPTIONS.consistency,
 };
-const TRANSACTION = { ...WRITE, retry: z.boolean(), turnMs: wholeNumber() };
+const TRANSACTION = { ...WRITE, retry: z.boolean(), readOnly: z.boolean() };
 
 /** Returns the database of a member that was started with `machine`. */
 export function createDatabase(
@@ -63,52 +62,64 @@ export function createDatabase(
   machine: SqliteMachine,
   settings: WriterSettings,
 ): Database & { importOnce(path: string, wait: WaitOptions): Promise<void> } {
-  const budget = accessOf(group)?.host.budget;
-  if (budget === undefined) {
-    throw new TypeError("A database must run in the thread of its member");
-  }
-  const writer = new Writer(group, machine, budget, settings);
-  const context = { ...settings, group, machine, budget, writer };
+  const reader = new Reader(group, machine.reader, settings);
+  const writer = new Writer(group, machine, settings);
+  const context = { ...settings, group, machine, reader, writer };
   machine.sqlAccess = createSqlAccess(context);
   machine.purge = (options) => purge(context, options);
   return new MemberDatabase(context);
 }
 
-/** For each table without an index: a statement that adds an empty one. */
-const EMPTY_INDEXES = `
-  SELECT format('CREATE INDEX "balsa_vacuum_%w" ON "%w" ("%w") WHERE 0',
-    t.name, t.name, (SELECT name FROM pragma_table_xinfo(t.name))),
-    format('DROP INDEX "balsa_vacuum_%w"', t.name)
-  FROM pragma_table_list t
-  WHERE schema = 'main' AND type = 'table' AND name NOT GLOB 'sqlite_*'
-    AND NOT EXISTS (SELECT 1 FROM pragma_index_list(t.name))`;
-
-/** Keeps all rowids. SQLite would renumber those of a table without an index. */
-async function vacuum(
+function vacuum(
   { machine, writer }: Context,
   options: WaitOptions,
 ): Promise<void> {
-  const work = (connection: Connection) => {
+  return writer.isolate(async (thread) => {
     // An empty database must stay empty for `importFrom`.
-    if (machine.state.blockCount === 0) return;
-    const indexes = connection.query(EMPTY_INDEXES) as [string, string][];
-    for (const [create] of indexes) connection.control(create);
-    connection.control("VACUUM");
-    for (const [, drop] of indexes) connection.control(drop);
-  };
-  await writer.submit(() => machine.scratch.isolate(work), {
-    ...withLongTimeout(options),
-    needsOwnRound: true,
-  });
+    if (machine.state.blockCount > 0) await thread.call("vacuum");
+  }, withLongTimeout(options));
 }
 
-/** Removes deleted rows from the pages, and old pages from the scratch copy. */
+/** Removes deleted rows from the pages, and old pages from both copies. */
 async function purge(context: Context, options: WaitOptions): Promise<void> {
   await vacuum(context, options).catch((cause) => {
     if (!(cause instanceof SqlError)) throw cause;
     const message = `Cannot purge the database: ${cause.message}`;
     throw new RaftError("storageFailed", message, { cause });
   });
+  await context.machine.reader.use(noop);
+}
+
+/** Runs an outermost transaction. */
+async function transact<T>(
+  { clock, group, machine, writer, ...settings }: Context,
+  enter: (scope: Scope) => T | Promise<T>,
+  options: TransactionOptions,
+): Promise<T> {
+  // Halved, so that writes queued behind a hung callback still have time.
+  const { timeoutMs = settings.timeoutMs / 2, signal, ...rules } = options;
+  const deadline = clock.now() + timeoutMs;
+  const attempt = async (caller: Caller, keys?: "off"): Promise<T> => {
+    const { thread } = machine.scratch;
+    // The first statement need not wait for this job, because jobs run in order.
+    const begun = thread.call("begin", rules, keys);
+    const result = new Scope(thread, caller).enter(enter).then((value) => {
+      caller.beginCommit();
+      return value;
+    });
+    const [start, { status }] = await Promise.allSettled([begun, result]);
+    const ending = await thread.call("end", {
+      commits: status === "fulfilled" && start.status === "fulfilled",
+      mayRestart: rules.retry !== false,
+    });
+    await begun;
+    if (ending === "ended") return await result;
+    caller.check();
+    return await attempt(caller, "off");
+  };
+  if (rules.readOnly) await group.barrier({ signal, timeoutMs });
+  const rest = { ...options, timeoutMs: deadline - clock.now() };
+  return await writer.submit(attempt, rest) as T;
 }
 
 class Handle implements Transaction {
@@ -179,43 +190,9 @@ class Handle implements Transaction {
   ): Promise<T> {
     const action = "Cannot run the transaction";
     options = checkOptions(action, options, TRANSACTION);
-    const context = this.#context;
-    const enter = (scope: Scope) => callback(new Handle(context, scope));
+    const enter = (scope: Scope) => callback(new Handle(this.#context, scope));
     if (this.#scope) return await this.#scope.nest(enter, options);
-    const {
-      // Halved, so that writes queued behind a hung callback still have time.
-      timeoutMs = context.timeoutMs / 2,
-      turnMs = Math.max(
-        context.turnMs,
-        options.retry === false ? SINGLE_TURN_MS : 0,
-      ),
-    } = options;
-    const attempt = async (caller: Caller, keys?: "off"): Promise<T> => {
-      const { connection } = context.machine.scratch;
-      const mustRestart = () =>
-        connection.needsKeysOff && options.retry !== false;
-      try {
-        connection.begin(options, keys);
-        const value = await new Scope(connection, context.budget, caller).enter(
-          enter,
-        );
-        caller.check();
-        // The callback may have caught the refusal.
-        if (!mustRestart()) {
-          connection.commit();
-          return value;
-        }
-      } catch (error) {
-        if (!mustRestart()) throw error;
-        caller.check();
-      } finally {
-        connection.end();
-      }
-      return await attempt(caller, "off");
-    };
-    return await withCallerStack(
-      context.writer.submit(attempt, { ...options, timeoutMs, turnMs }),
-    ) as T;
+    return await withCallerStack(transact(this.#context, enter, options));
   }
 
   async #query<T>(
@@ -228,11 +205,10 @@ class Handle implements Transaction {
     const { arrays, ...read } = options;
     const [text, positional, named] = parseStatement(sql, values);
     const statement: Statement = [text, positional, named, extent];
-    const answer = this.#scope
-      ? { value: (await this.#scope.run([statement], {}))[0] }
-      : await this.#context.group.read(statement, read);
-    if ("error" in answer) throw answer.error;
-    return toRunResult<T>(answer.value as RawResult, { arrays }).rows;
+    const result = this.#scope
+      ? (await this.#scope.run([statement], {}))[0] as RawResult
+      : await this.#context.reader.read(statement, read);
+    return toRunResult<T>(result, { arrays }).rows;
   }
 
   #write(statements: Statement[], options: ExecOptions): Promise<RawResult[]> {
@@ -270,13 +246,12 @@ class MemberDatabase extends Handle implements Database {
     await vacuum(this.#context, options);
   }
 
-  /** Must be the member's first call, because an import replaces the scratch copy. */
   async importOnce(path: string, wait: WaitOptions): Promise<void> {
     const { group, machine, writer } = this.#context;
     const options = withLongTimeout(wait);
     if (!machine.summary.wasImported) await group.barrier(options);
     if (machine.summary.wasImported) return;
-    await writer.submit(async () => {
+    await writer.isolate(async (thread) => {
       if (machine.summary.wasImported) return;
       const action = `Cannot import "${path}"`;
       if (machine.state.blockCount > 0) {
@@ -284,10 +259,11 @@ class MemberDatabase extends Handle implements Database {
           `${action}: the group already has a database. Remove importFrom, or set it on all members of a new group`,
         );
       }
-      await machine.scratch.import(path).catch((cause) => {
+      await thread.call("import", resolveLinks(path)).catch((cause) => {
         throw new RangeError(`${action}: ${messageOf(cause)}`, { cause });
       });
-    }, { ...options, turnMs: LONG_TURN_MS });
+      machine.scratch.isImport = true;
+    }, options);
   }
 
   async close(): Promise<void> {

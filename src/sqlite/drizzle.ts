@@ -44,7 +44,6 @@ export interface DrizzleMethods {
  *
  * @param create Calls `drizzle` with your configuration. Each transaction gets
  * an instance of its own.
- * @experimental
  */
 export function connectDrizzle<Orm extends DrizzleMethods>(
   db: Transaction,

@@ -16,7 +16,7 @@ import { removePath } from "../../storage/node/file_system.ts";
 import { crc32 } from "../codec/checksum.ts";
 import { RaftError } from "../contracts/errors.ts";
 import type { Clock } from "../util/clock.ts";
-import { BLOCK_BYTES, RUN_BLOCKS } from "../codec/sqlite_format.ts";
+import { BLOCK_BYTES, RUN_BLOCKS } from "../codec/sqlite_blocks.ts";
 
 /** Freeing a gigabyte in one call would block for hundreds of milliseconds. */
 const SHRINK_BYTES = 8 << 20;
@@ -43,7 +43,6 @@ export class CacheDirectory {
   readonly path: string;
   readonly clock: Clock;
   readonly files: Set<CacheFile> = new Set();
-  #lastNumber = 0;
   #isOpen = false;
   #removals: Promise<void> | undefined;
 
@@ -63,7 +62,8 @@ export class CacheDirectory {
   /** Returns a new, empty file. */
   create(kind: string, mode = 0o600): CacheFile {
     if (!this.#isOpen) throw closedError();
-    const name = `${kind}-${++this.#lastNumber}.db`;
+    // A thread that outlives its member must never find a successor's file.
+    const name = `${kind}-${crypto.randomUUID()}.db`;
     return new CacheFile(join(this.path, name), this, mode);
   }
 
@@ -270,6 +270,11 @@ export class StateFile {
       }
     }
     return bytes;
+  }
+
+  /** The CRC-32 of a block, with its number as the seed. */
+  checksumOf(block: number): number | undefined {
+    return this.#checksums[block];
   }
 
   /** Prefetches {@linkcode PREFETCH_BLOCKS} blocks. */

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { LONG_TIMEOUT_MS, LONG_TURN_MS } from "./database.ts";
+import { LONG_TIMEOUT_MS } from "./database.ts";
 import { SqlError, SQLITE } from "./sql_error.ts";
 import { isQuery } from "./statements.ts";
 import type { SqlValue, Transaction, TransactionOptions } from "./types.ts";
@@ -31,8 +31,6 @@ const SAVEPOINT = /^(savepoint|release|rollback to) (".*")$/s;
  *   return new kysely.Kysely({ dialect: createKyselyDialect(db, kysely) });
  * }
  * ```
- *
- * @experimental
  */
 export function createKyselyDialect<Dialect extends object>(
   db: Transaction,
@@ -138,10 +136,7 @@ class KyselyConnection {
       case "rollback to":
         return this.#rollBack(name).then(() => this.#begin(name));
       case LOCK:
-        return this.#begin(LOCK, {
-          timeoutMs: LONG_TIMEOUT_MS,
-          turnMs: LONG_TURN_MS,
-        });
+        return this.#begin(LOCK, { timeoutMs: LONG_TIMEOUT_MS });
       case UNLOCK:
         // Kysely also releases a lock that it has failed to acquire.
         return this.#levels.length > 0 ? this.#commit(LOCK) : Promise.resolve();

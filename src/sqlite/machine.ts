@@ -29,11 +29,7 @@ import type {
 import { copyBytes, viewOf } from "../util/bytes.ts";
 import type { Clock } from "../util/clock.ts";
 import { noop } from "../util/tasks.ts";
-import {
-  Connection,
-  type ConnectionOptions,
-  type SqlOutcome,
-} from "./connection.ts";
+import { Copy, type CopyOptions } from "./copy.ts";
 import {
   CacheDirectory,
   type CacheFile,
@@ -42,22 +38,23 @@ import {
   PREFETCH_BLOCKS,
   StateFile,
 } from "./files.ts";
+import { type Patch, RUN_BLOCKS } from "../codec/sqlite_blocks.ts";
 import {
   PART,
   type Part,
-  type Patch,
   readSnapshot,
-  RUN_BLOCKS,
   SNAPSHOT_FORMAT,
   type Summary,
 } from "../codec/sqlite_format.ts";
+import { Lookups } from "./lookups.ts";
 import { Scratch } from "./scratch.ts";
+import type { SqlOutcome } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
 
 /** Offset of the schema cookie in SQLite's file header. */
 const SCHEMA_COOKIE = 40;
 
-export interface MachineOptions extends ConnectionOptions {
+export interface MachineOptions extends CopyOptions {
   readonly directory: string;
   readonly clock: Clock;
 }
@@ -73,10 +70,11 @@ interface Staged {
  */
 export class SqliteMachine
   implements
-    StateMachine<Part, boolean, Statement, SqlOutcome>,
+    StateMachine<Part, boolean, Statement, SqlOutcome | null>,
     DiskMachine,
     MachineHooks<Part, never> {
   readonly command: Schema<Part> = PART;
+  readonly reader: Copy;
   readonly scratch: Scratch;
   summary: Summary = {
     version: 0,
@@ -94,10 +92,10 @@ export class SqliteMachine
   purge: (options: PurgeWait) => Promise<void> = () =>
     Promise.reject(closedError());
   readonly #directory: CacheDirectory;
-  readonly #options: ConnectionOptions;
+  readonly #copies: readonly Copy[];
   #state: StateFile | undefined;
   #staged: Staged | undefined;
-  #reader: Connection | undefined;
+  #lookups: Lookups | undefined;
   /**
    * Snapshots omit the results of the receipts up to this version. They stay in
    * memory, because this member's writer may not have taken them yet.
@@ -109,8 +107,9 @@ export class SqliteMachine
       join(directory, "sqlite-cache"),
       clock,
     );
-    this.#options = options;
-    this.scratch = new Scratch(this, this.#directory, options);
+    this.reader = new Copy(this, this.#directory, "read", options);
+    this.scratch = new Scratch(this, this.#directory, "write", options);
+    this.#copies = [this.reader, this.scratch];
     setInternals(this, {
       copiesBytes: true,
       sql: { access: () => this.sqlAccess },
@@ -139,8 +138,8 @@ export class SqliteMachine
 
   close(): void | Promise<void> {
     this.#state = undefined;
-    this.#closeReader();
-    this.scratch.discard();
+    this.#forgetSchema();
+    for (const copy of this.#copies) copy.discard();
     return this.#directory.close();
   }
 
@@ -167,17 +166,12 @@ export class SqliteMachine
     return [];
   }
 
-  query(statement: Statement): SqlOutcome {
-    // FTS5 would check the file against its outdated cache, and report damage.
-    if (/(?:integrity|quick)_check/i.test(statement[0])) this.#closeReader();
+  /** Returns `null` if the statement may be slow, and so needs the reader. */
+  query(statement: Statement): SqlOutcome | null {
     try {
-      if (this.#reader === undefined) this.state.file.confirm();
-      this.#reader ??= new Connection(
-        this.state.file.path,
-        "read",
-        this.#options,
-      );
-      return { value: this.#reader.run(statement) };
+      if (this.#lookups === undefined) this.state.file.confirm();
+      this.#lookups ??= new Lookups(this.state.file.path);
+      return this.#lookups.run(statement);
     } catch (error) {
       return { error };
     }
@@ -235,11 +229,11 @@ export class SqliteMachine
       else state.write(state.blockCount, content);
       await pause(this.#directory.clock);
     }
-    this.#closeReader();
+    this.#forgetSchema();
     this.state.file.release();
     this.#state = state;
     this.summary = summary;
-    this.scratch.invalidateFrom(0);
+    for (const copy of this.#copies) copy.invalidateFrom(0);
     this.onApplied?.();
   }
 
@@ -264,7 +258,7 @@ export class SqliteMachine
     this.#patch(patches);
     while (state.blockCount > blockCount) {
       state.truncate(Math.max(blockCount, state.blockCount - RUN_BLOCKS));
-      this.scratch.invalidateFrom(state.blockCount);
+      for (const copy of this.#copies) copy.invalidateFrom(state.blockCount);
       await pause(this.#directory.clock);
     }
     const version = ++summary.version;
@@ -283,10 +277,9 @@ export class SqliteMachine
         block === 0 && viewOf(content).getInt32(SCHEMA_COOKIE);
       const oldSchema = schema();
       for (const [offset, bytes] of ranges) content.set(bytes, offset);
-      // The reader's prepared statements would have stale columns.
-      if (schema() !== oldSchema) this.#closeReader();
+      if (schema() !== oldSchema) this.#forgetSchema();
       this.state.write(block, content);
-      this.scratch.invalidate(block);
+      for (const copy of this.#copies) copy.invalidate(block);
     }
   }
 
@@ -301,8 +294,10 @@ export class SqliteMachine
     this.summary.stagedRound = 0;
   }
 
-  #closeReader(): void {
-    this.#reader?.close();
-    this.#reader = undefined;
+  /** Prepared statements would have stale columns. */
+  #forgetSchema(): void {
+    this.#lookups?.close();
+    this.#lookups = undefined;
+    this.reader.hasOldSchema = true;
   }
 }

@@ -9,7 +9,7 @@
 import { findControl } from "../codec/sql_text.ts";
 import { messageOf } from "../contracts/errors.ts";
 import { describeFound } from "../util/describe_value.ts";
-import type { Connection, RawResult } from "./connection.ts";
+import type { Connection } from "./connection.ts";
 import { findDefects } from "./defects.ts";
 import type { ForeignKeys } from "./foreign_keys.ts";
 import { Script } from "./operator.ts";
@@ -22,7 +22,9 @@ import {
   type Statement,
 } from "./statements.ts";
 import type { DrizzleMigration, ExecOptions, SqlValue } from "./types.ts";
-import type { Caller, Context } from "./writer.ts";
+import type { Context } from "./writer.ts";
+
+export type Migrations = readonly string[] | readonly DrizzleMigration[];
 
 /** A list of migrations, and the table that records the applied ones. */
 interface History {
@@ -40,8 +42,8 @@ const MAY_COMMIT = /foreign_keys|\bdrop\b|\bvacuum\b/i;
 
 /** See `migrate` of `Database`. */
 export async function migrate(
-  { group, machine: { scratch }, writer }: Context,
-  migrations: readonly string[] | readonly DrizzleMigration[],
+  { reader, writer }: Context,
+  migrations: Migrations,
   { foreignKeys = true, ...wait }: ExecOptions,
 ): Promise<void> {
   if (!Array.isArray(migrations)) {
@@ -49,24 +51,29 @@ export async function migrate(
       `Cannot migrate: found ${describeFound(migrations)}, expected an array`,
     );
   }
-  const history = migrations.every((migration) => Array.isArray(migration?.sql))
-    ? drizzleHistory(migrations)
-    : scriptHistory(migrations);
-  const answer = await group.read([selectKeys(history), [], {}], wait);
-  // The table may be missing. Any other error recurs in the write.
-  let count = "value" in answer
-    ? history.countApplied((answer.value as RawResult)[1].flat())
-    : 0;
-  const work = (caller: Caller) =>
-    scratch.isolate((connection) =>
-      applyNext(connection, history, { foreignKeys }, caller)
-    );
+  const history = toHistory(migrations);
+  const keys = await reader.read([selectKeys(history), [], {}], wait).then(
+    ([, rows]) => rows.flat(),
+    (error) => {
+      // The table may be missing. Any other error of SQLite recurs in the write.
+      if (!(error instanceof SqlError)) throw error;
+    },
+  );
+  let count = keys === undefined ? 0 : history.countApplied(keys);
   while (count < history.scripts.length) {
-    count = await writer.submit(work, {
-      ...wait,
-      needsOwnRound: true,
-    }) as number;
+    count = await writer.isolate(
+      (thread) => thread.call("migrate", migrations, { foreignKeys }),
+      wait,
+    );
   }
+}
+
+function toHistory(migrations: Migrations): History {
+  return migrations.every((it): it is DrizzleMigration =>
+      Array.isArray(Object(it).sql)
+    )
+    ? drizzleHistory(migrations)
+    : scriptHistory(migrations as readonly string[]);
 }
 
 function selectKeys({ key, table }: History): string {
@@ -77,12 +84,12 @@ function selectKeys({ key, table }: History): string {
  * Applies the next script, and further ones until the database is sound again.
  * Returns the number of applied migrations.
  */
-function applyNext(
+export function applyNext(
   connection: Connection,
-  history: History,
+  migrations: Migrations,
   { foreignKeys }: { readonly foreignKeys: boolean },
-  caller: Caller,
 ): number {
+  const history = toHistory(migrations);
   const { columns, scripts, table } = history;
   const keys = connection.begin({ isIsolated: true });
   connection.control(`CREATE TABLE IF NOT EXISTS ${table} (${columns})`);
@@ -107,7 +114,6 @@ function applyNext(
       areKeysOn = foreignKeys && keys.areExpected;
       keys.switchTo(true);
       connection.run(history.record(at));
-      caller.check();
       const isLast = at === scripts.length - 1;
       try {
         keys.checkCommit();

@@ -2,9 +2,6 @@
  * A highly available SQLite database with serializable transactions, on Deno,
  * Bun and Node. The group replicates the changed pages instead of the SQL.
  *
- * This entry point is **experimental**: its API and its data formats may change
- * in any release.
- *
  * @example A group of one member; list three to survive the loss of a server
  * ```ts
  * import { openDatabase } from "@balsa/raft/sqlite";
@@ -22,7 +19,6 @@
  * assert.deepEqual(await db.all("SELECT * FROM users"), [{ id: 1, name: "Ada" }]);
  * ```
  *
- * @experimental
  * @module
  */
 import { DatabaseSync } from "node:sqlite";
@@ -30,12 +26,13 @@ import * as z from "zod/mini";
 import { resolveDataPath } from "../../storage/node/data_path.ts";
 import { PATH } from "../codec/kinds/path.ts";
 import {
-  callback,
   type CallShape,
   copyOptions,
   parseOptions,
   wholeNumber,
 } from "../codec/options.ts";
+import { messageOf } from "../contracts/errors.ts";
+import { scaleToElections } from "../host/access.ts";
 import { startMember } from "../member/mod.ts";
 import { MEMBER_OPTIONS } from "../member/start_member.ts";
 import { runDetached } from "../util/async_context.ts";
@@ -43,8 +40,10 @@ import { systemClock } from "../util/clock.ts";
 import { noop } from "../util/tasks.ts";
 import { ensureTempFolder } from "../../storage/node/sqlite_temp.ts";
 import { Connection } from "./connection.ts";
+import type { CopyOptions } from "./copy.ts";
 import { createDatabase } from "./database.ts";
 import { SqliteMachine } from "./machine.ts";
+import { startWorker, Thread } from "./thread.ts";
 import type { Database, DatabaseOptions } from "./types.ts";
 
 export {
@@ -57,6 +56,8 @@ export { SqlError } from "./sql_error.ts";
 export type * from "./types.ts";
 
 const MAX_PART_BYTES = 512 << 10;
+/** How long writes wait for a member that has died during its turn. */
+const TURN_MS = 1_000;
 
 // `startMember` checks all other options.
 const OPTIONS = z.object({
@@ -64,8 +65,9 @@ const OPTIONS = z.object({
   machine: z.optional(z.never("no machine, because the database has its own")),
   importFrom: z.optional(PATH),
   extensions: z.optional(z.array(PATH)),
-  setup: z.optional(callback()),
-  turnMs: z.optional(wholeNumber(0)),
+  setup: z.optional(z.instanceof(URL, {
+    error: "the URL of a module, whose default export defines the functions",
+  })),
   limits: z.optional(z.object({
     maxEntryBytes: z.optional(wholeNumber(16 << 10)),
   })),
@@ -86,8 +88,8 @@ const ALL_OPTIONS: CallShape<DatabaseOptions> = {
  *
  * Every member holds the whole database and accepts reads and writes. A write
  * resolves once a quorum has flushed it to disk, and reads are linearizable by
- * default. Transactions are serializable, but **their callbacks may run more
- * than once**, so keep other side effects out of them.
+ * default. Transactions are serializable, but **their callbacks may run again
+ * after a failure**, so keep other side effects out of them.
  *
  * See `docs/guides/sqlite.md` and `docs/guides/sqlite-orms.md`.
  *
@@ -98,7 +100,6 @@ const ALL_OPTIONS: CallShape<DatabaseOptions> = {
  * @throws {TypeError | RangeError} If an option is invalid, or if the file in
  * `importFrom` is refused.
  * @throws {RaftError} The codes of `startMember`.
- * @experimental
  *
  * @example Create a table and query it
  * ```ts
@@ -121,7 +122,7 @@ export async function openDatabase(
 ): Promise<Database> {
   options = copyOptions(options, ALL_OPTIONS);
   parseOptions("Cannot open the database", OPTIONS, options);
-  const { extensions, importFrom, setup, turnMs = 200, ...member } = options;
+  const { extensions, importFrom, setup, ...member } = options;
   const { clock = systemClock(), directory, limits, signal, transport } =
     member;
   const path = resolveDataPath(
@@ -129,14 +130,16 @@ export async function openDatabase(
     directory,
   );
   // Fail fast on an old runtime, a missing extension or a faulty `setup`.
-  new Connection(":memory:", "read", options).close();
-  const machine = new SqliteMachine({ clock, directory, extensions, setup });
+  new Connection(":memory:", "read", { extensions }).close();
+  const engine = { extensions, setup: setup?.href };
+  if (setup !== undefined) await checkSetup(engine);
+  const machine = new SqliteMachine({ clock, directory, ...engine });
   const group = await startMember({ ...member, clock, machine });
   const entryBytes = limits?.maxEntryBytes ?? transport?.maxCommandBytes;
   const db = runDetached(() =>
     createDatabase(group, machine, {
       clock,
-      turnMs,
+      turnMs: scaleToElections(TURN_MS, group),
       timeoutMs: limits?.timeoutMs ?? 10_000,
       partBytes: Math.min(MAX_PART_BYTES, (entryBytes ?? Infinity) / 4),
     })
@@ -148,5 +151,18 @@ export async function openDatabase(
   } catch (error) {
     await group.stop().catch(noop);
     throw error;
+  }
+}
+
+async function checkSetup(options: CopyOptions): Promise<void> {
+  const worker = startWorker({ ...options, mode: "read", path: ":memory:" });
+  const thread = new Thread(worker);
+  try {
+    await thread.call("query", []);
+  } catch (cause) {
+    const action = "Cannot open the database: the module in setup has failed";
+    throw new TypeError(`${action}: ${messageOf(cause)}`, { cause });
+  } finally {
+    thread.stop();
   }
 }

@@ -1,22 +1,19 @@
 /**
- * Runs an operator's SQL. Unlike `exec`, it yields between statements, and
- * accepts all that the sqlite3 shell writes into a `.dump`.
+ * Runs an operator's SQL. Unlike `exec`, it accepts all that the sqlite3 shell
+ * writes into a `.dump`.
  *
  * @module
  */
 import { findControl, type TransactionControl } from "../codec/sql_text.ts";
 import { messageOf } from "../contracts/errors.ts";
 import type { SqlAccess, SqlOutput } from "../contracts/sql_access.ts";
-import type { HostBudget } from "../host/access.ts";
 import type { Connection, RawResult } from "./connection.ts";
 import { Preview } from "./preview.ts";
 import { SqlError, SQLITE, withPlace } from "./sql_error.ts";
 import { bind, type Extent, split, type Statement } from "./statements.ts";
-import type { Caller, Context } from "./writer.ts";
+import type { Context } from "./writer.ts";
 
 const TIMEOUT_MS = 600_000;
-/** A low estimate of the speed of a script, to size its turn. */
-const CHARACTERS_PER_MS = 1_000;
 const QUERY = /^(?:select|with|values|explain|pragma)\b/i;
 const WRITE = /^(?:insert|replace|update|delete)\b/i;
 const DUMP_START = ["PRAGMA foreign_keys=OFF", "BEGIN TRANSACTION"];
@@ -30,72 +27,54 @@ const UNNEEDED =
 const OPTIONAL_TABLE =
   /^(?:INSERT INTO|DELETE FROM) (sqlite_(?:sequence|stat4))\b/;
 
-type ScriptStep = readonly [
-  sql: string,
-  extent: Extent,
-  control: TransactionControl | undefined,
-];
-
-export function createSqlAccess(context: Context): SqlAccess {
+export function createSqlAccess({ reader, writer }: Context): SqlAccess {
   return {
     async query(text, timeoutMs) {
       const [first, second] = split(text);
       if (!first || second || !QUERY.test(first[0])) return undefined;
       const statement: Statement = [bind(...first, [])[0], [], {}, "preview"];
-      const answer = await context.group.read(statement, { timeoutMs });
-      if ("value" in answer) {
-        return new Output().add(answer.value as RawResult).body;
-      }
-      if ((answer.error as SqlError).errcode !== SQLITE.readOnly) {
-        throw answer.error;
+      try {
+        return new Output().add(await reader.read(statement, { timeoutMs }))
+          .body;
+      } catch (error) {
+        if ((error as SqlError).errcode !== SQLITE.readOnly) throw error;
       }
     },
-    async runScript(text, signal) {
-      const steps: ScriptStep[] = [];
-      await forEach(context.budget, split(text), ([sql, tokens]) => {
-        const isSilent = WRITE.test(sql) &&
-          !tokens.some((token) => /^returning$/i.test(token));
-        const extent = isSilent ? "none" : "preview";
-        steps.push([bind(sql, tokens, [])[0], extent, findControl(tokens)]);
-      });
-      const turnMs = context.turnMs + text.length / CHARACTERS_PER_MS;
-      return await context.writer.submit(
-        (caller) => attempt(context, steps, caller),
-        { signal, timeoutMs: TIMEOUT_MS, turnMs },
-      ) as SqlOutput;
-    },
+    runScript: (text, signal) =>
+      writer.isolate((thread) => thread.call("runScript", text), {
+        signal,
+        timeoutMs: TIMEOUT_MS,
+      }),
   };
 }
 
-async function attempt(
-  context: Context,
-  steps: ScriptStep[],
-  caller: Caller,
+export function runScript(
+  connection: Connection,
+  text: string,
   keys?: "off",
-): Promise<SqlOutput> {
-  const { connection } = context.machine.scratch;
+): SqlOutput {
+  const steps = Array.from(split(text), ([sql, tokens]) => {
+    const isSilent = WRITE.test(sql) &&
+      !tokens.some((token) => /^returning$/i.test(token));
+    const extent = isSilent ? "none" : "preview";
+    return [bind(sql, tokens, [])[0], extent, findControl(tokens)] as const;
+  });
   const script = new Script(connection);
   try {
     connection.begin({}, keys);
     let isDump = true;
-    await forEach(
-      context.budget,
-      steps.entries(),
-      ([at, [sql, extent, control]]) => {
-        caller.check();
-        isDump &&= at < DUMP_START.length
-          ? sql === DUMP_START[at]
-          : DUMP_REST.test(sql);
-        try {
-          if (control === undefined) script.run(sql, extent);
-          else script.control(control);
-        } catch (error) {
-          throw withPlace(error, at, steps.length);
-        }
-      },
-    );
+    for (const [at, [sql, extent, control]] of steps.entries()) {
+      isDump &&= at < DUMP_START.length
+        ? sql === DUMP_START[at]
+        : DUMP_REST.test(sql);
+      try {
+        if (control === undefined) script.run(sql, extent);
+        else script.control(control);
+      } catch (error) {
+        throw withPlace(error, at, steps.length);
+      }
+    }
     const output = script.finish();
-    caller.check();
     // Like an imported file, a dump may contain rows without a parent.
     if (isDump) connection.control("COMMIT");
     else connection.commit();
@@ -105,7 +84,7 @@ async function attempt(
   } finally {
     connection.end();
   }
-  return await attempt(context, steps, caller, "off");
+  return runScript(connection, text, "off");
 }
 
 /** Runs inside a transaction, so the script's own become savepoints. */
@@ -191,13 +170,4 @@ class Output {
     this.body.isTruncated = this.#preview.isTruncated;
     return this;
   }
-}
-
-/** Visits each item when the turn's budget admits it. */
-async function forEach<T>(
-  budget: HostBudget,
-  items: Iterable<T>,
-  visit: (item: T) => void,
-): Promise<void> {
-  for (const item of items) await budget.run(() => visit(item), items);
 }

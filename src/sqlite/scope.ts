@@ -3,12 +3,12 @@
  *
  * @module
  */
-import type { HostBudget } from "../host/access.ts";
 import { noop } from "../util/tasks.ts";
-import type { Connection, RawResult } from "./connection.ts";
+import type { RawResult } from "./connection.ts";
 import type { Rules } from "./authorizer.ts";
 import { SqlError, SQLITE } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
+import type { Thread } from "./thread.ts";
 import type { Caller } from "./writer.ts";
 
 /**
@@ -16,22 +16,15 @@ import type { Caller } from "./writer.ts";
  * not use it after it has ended.
  */
 export class Scope {
-  readonly #connection: Connection;
-  readonly #budget: HostBudget;
+  readonly #thread: Thread;
   readonly #caller: Caller;
   readonly #parent: Scope | undefined;
   /** Savepoints form a stack, so everything else waits for a nested transaction. */
   #queue: Promise<void> = Promise.resolve();
   #hasEnded = false;
 
-  constructor(
-    connection: Connection,
-    budget: HostBudget,
-    caller: Caller,
-    parent?: Scope,
-  ) {
-    this.#budget = budget;
-    this.#connection = connection;
+  constructor(thread: Thread, caller: Caller, parent?: Scope) {
+    this.#thread = thread;
     this.#caller = caller;
     this.#parent = parent;
   }
@@ -56,24 +49,9 @@ export class Scope {
     }
   }
 
-  /** Runs all statements or none, even with `OR FAIL`. */
   run(statements: readonly Statement[], rules: Rules): Promise<RawResult[]> {
     checkNested(rules);
-    const connection = this.#connection;
-    const run = () => {
-      // The transaction may have ended while the statements waited for the budget.
-      this.#check();
-      connection.control("SAVEPOINT statements");
-      try {
-        const results = connection.runEach(statements);
-        connection.control("RELEASE statements");
-        return results;
-      } catch (error) {
-        this.#rollBack("statements");
-        throw error;
-      }
-    };
-    return this.#enqueue(() => this.#budget.run(run, connection));
+    return this.#enqueue(() => this.#thread.call("run", statements));
   }
 
   nest<T>(
@@ -83,20 +61,15 @@ export class Scope {
     checkNested(rules);
     return this.#enqueue(async () => {
       const name = `depth${this.#depth}`;
-      this.#connection.control(`SAVEPOINT ${name}`);
+      await this.#thread.call("control", `SAVEPOINT ${name}`);
       try {
-        const child = new Scope(
-          this.#connection,
-          this.#budget,
-          this.#caller,
-          this,
-        );
+        const child = new Scope(this.#thread, this.#caller, this);
         const value = await child.enter(callback);
         this.#check();
-        this.#connection.control(`RELEASE ${name}`);
+        await this.#thread.call("control", `RELEASE ${name}`);
         return value;
       } catch (error) {
-        this.#rollBack(name);
+        if (this.#isOpen) await this.#thread.call("rollBackTo", name);
         throw error;
       }
     });
@@ -117,12 +90,6 @@ export class Scope {
     return result.then();
   }
 
-  #rollBack(savepoint: string): void {
-    if (!this.#isOpen || !this.#connection.isInTransaction) return;
-    this.#connection.control(`ROLLBACK TO ${savepoint}`);
-    this.#connection.control(`RELEASE ${savepoint}`);
-  }
-
   #check(): void {
     if (!this.#isOpen) {
       throw new SqlError(
@@ -131,17 +98,13 @@ export class Scope {
       );
     }
     this.#caller.check();
-    if (this.#connection.isInTransaction) return;
-    throw new SqlError(
-      SQLITE.abort,
-      "Cannot continue the transaction: SQLite has rolled it back after an earlier error",
-    );
   }
 }
 
-function checkNested({ foreignKeys }: Rules): void {
-  if (foreignKeys === undefined) return;
+function checkNested({ foreignKeys, readOnly }: Rules): void {
+  if (foreignKeys === undefined && readOnly === undefined) return;
+  const name = foreignKeys === undefined ? "readOnly" : "foreignKeys";
   throw new TypeError(
-    "Cannot change foreignKeys inside a transaction. Set it for the outermost one",
+    `Cannot change ${name} inside a transaction. Set it for the outermost one`,
   );
 }

@@ -6,6 +6,10 @@
 import { brandClass } from "../util/brand.ts";
 import { isInstance } from "../util/realm.ts";
 
+export type SqlOutcome = { readonly value: unknown } | {
+  readonly error: unknown;
+};
+
 /** The primary result codes, in the order of https://sqlite.org/rescode.html. */
 const NAMES = `OK ERROR INTERNAL PERM ABORT BUSY LOCKED NOMEM READONLY INTERRUPT
   IOERR CORRUPT NOTFOUND FULL CANTOPEN PROTOCOL EMPTY SCHEMA TOOBIG CONSTRAINT
@@ -68,6 +72,19 @@ export function withErrcode(error: unknown): unknown {
   const [name] = MESSAGES.find(([, pattern]) => pattern.test(error.message)) ??
     ["ERROR"];
   return Object.assign(error, { errcode: NAMES.indexOf(name) });
+}
+
+/** An outcome that survives a message to another thread, unlike an error's class. */
+export type PlainOutcome = SqlOutcome | Pick<SqlError, "errcode" | "message">;
+
+export function toPlain(error: unknown): PlainOutcome {
+  if (!(error instanceof SqlError)) return { error };
+  return { errcode: error.errcode, message: error.message };
+}
+
+export function fromPlain(outcome: PlainOutcome): SqlOutcome {
+  if (!("errcode" in outcome)) return outcome;
+  return { error: new SqlError(outcome.errcode, outcome.message) };
 }
 
 /** Adds the position of the failed statement, if there are several. */

@@ -34,7 +34,7 @@ export class Turns {
     });
   }
 
-  /** Restarts the turn timer of a member that is making progress. */
+  /** Restarts the turn timer of a member that has shown that it is alive. */
   extend(member: MemberId): void {
     if (this.#current?.member !== member) return;
     this.#clock.clearTimer(this.#current.timer);

@@ -46,19 +46,13 @@ export interface DatabaseOptions extends
    */
   readonly extensions?: readonly string[] | undefined;
   /**
-   * Defines your own SQL functions; called for each new connection. They need
-   * not be deterministic, but a write outside a transaction may use those of
-   * the leader.
+   * The URL of a module that defines your own SQL functions, such as
+   * `new URL("./functions.js", import.meta.url)`. Its default export receives the
+   * {@linkcode SqlFunctions} of each new connection, in a worker thread. They
+   * need not be deterministic, but a write outside a transaction may use those
+   * of the leader.
    */
-  readonly setup?: ((connection: SqlFunctions) => void) | undefined;
-  /**
-   * How long the other members wait for one that is writing, in milliseconds. A
-   * write that overruns its turn and conflicts is retried with a longer turn.
-   * Choose at least twice the round-trip time between members.
-   *
-   * @default {200}
-   */
-  readonly turnMs?: number | undefined;
+  readonly setup?: URL | undefined;
 }
 
 /**
@@ -100,17 +94,18 @@ export interface QueryOptions extends Omit<RunOptions, "foreignKeys"> {
 export interface TransactionOptions extends ExecOptions {
   /**
    * If `false`, the callback runs at most once, and the call rejects with the
-   * `RaftError` `writeConflict` if another member has written meanwhile.
+   * `RaftError` `writeConflict` where it would have run again.
    *
    * @default {true}
    */
   readonly retry?: boolean | undefined;
   /**
-   * Milliseconds for which the other members wait for this transaction.
+   * If `true`, the transaction cannot write. It sees one linearizable snapshot,
+   * runs once, adds no log entry, and does not hold up the other members.
    *
-   * @default {`turnMs` of the database, and at least 2_000 with `retry: false`}
+   * @default {false}
    */
-  readonly turnMs?: number | undefined;
+  readonly readOnly?: boolean | undefined;
 }
 
 /** The result of one statement. */
@@ -166,8 +161,9 @@ export interface Transaction {
    * It is rolled back if the callback throws or exceeds the timeout, by default
    * half of `limits.timeoutMs`.
    *
-   * The callback may run more than once, and its reads are confirmed only when
-   * the call resolves, so act on them afterwards. Only calls on `tx` belong to
+   * The callback runs again if the leader changes or this member loses contact
+   * with it. Its reads are confirmed only when the call resolves, so act on them
+   * afterwards. Only calls on `tx` belong to
    * the transaction, and `tx.transaction` opens a savepoint. Writes on the
    * database and calls on an outer `tx` wait until the callback has returned.
    */
@@ -210,7 +206,7 @@ export interface Database extends Transaction, AsyncDisposable {
     options?: ExecOptions,
   ): Promise<void>;
   /**
-   * Rebuilds the database without its free pages, which blocks this process and
+   * Rebuilds the database without its free pages, which pauses all writes and
    * sends most of the file through the log. The default timeout is 10 minutes.
    */
   vacuum(options?: WaitOptions): Promise<void>;

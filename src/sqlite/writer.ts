@@ -7,39 +7,46 @@
  * before their round is accepted, not even an error, since it may come from an
  * outdated state.
  *
+ * A follower forwards its statements to the leader, because one round for all
+ * members is several times faster than taking turns.
+ *
  * @module
  */
-import { encodeCbor } from "../codec/cbor.ts";
+import { decodeOwnCbor, encodeCbor } from "../codec/cbor.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
 import { LoadShedder } from "../host/limits/load_shedder.ts";
 import { withOutcome } from "../host/writes/proposal_errors.ts";
 import type { Session } from "../host/writes/session.ts";
-import type { HostBudget } from "../host/access.ts";
+import type { WaitOptions } from "../host/options.ts";
 import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
 import { runDetached } from "../util/async_context.ts";
 import type { Clock } from "../util/clock.ts";
 import { uniqueInteger } from "../util/random.ts";
-import type { SqlOutcome } from "./connection.ts";
+import { noop } from "../util/tasks.ts";
+import { Ticker } from "../util/timers.ts";
+import { estimateBytes, MAX_BATCH_BYTES, takeBatch } from "./batches.ts";
 import {
   Coordinator,
   type ForwardedBatch,
   type SqliteGroup,
 } from "./coordinator.ts";
 import { DeadlockGuard } from "./deadlock_guard.ts";
+import { type ForwardedReply, SLICE_MS } from "./engine.ts";
 import { closedError, pause } from "./files.ts";
-import {
-  BLOCK_BYTES,
-  type Part,
-  type Receipt,
-} from "../codec/sqlite_format.ts";
-import { decodeOutcomes, QuickStatements, runBatch } from "./forwarding.ts";
+import { BLOCK_BYTES } from "../codec/sqlite_blocks.ts";
+import type { Part, Receipt } from "../codec/sqlite_format.ts";
 import type { SqliteMachine } from "./machine.ts";
+import type { Reader } from "./reader.ts";
+import type { Changes } from "./scratch.ts";
+import { fromPlain, type SqlOutcome } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
+import type { Thread } from "./thread.ts";
 import type { TransactionOptions } from "./types.ts";
 
 export interface WriterSettings {
   readonly clock: Clock;
   readonly timeoutMs: number;
+  /** How long a turn lasts after its last renewal. */
   readonly turnMs: number;
   /** Size limit per entry, applied separately to blocks and to results. */
   readonly partBytes: number;
@@ -49,7 +56,7 @@ export interface WriterSettings {
 export interface Context extends WriterSettings {
   readonly group: SqliteGroup;
   readonly machine: SqliteMachine;
-  readonly budget: HostBudget;
+  readonly reader: Reader;
   readonly writer: Writer;
 }
 
@@ -59,6 +66,8 @@ export interface Caller {
   readonly promise: Promise<unknown>;
   /** Throws if the caller has given up, or its deadline has passed. */
   check(): void;
+  /** Like `check`. If the caller gives up later, the outcome is unknown. */
+  beginCommit(): void;
 }
 
 /** Statements for one transaction, or a function that uses the scratch copy. */
@@ -74,52 +83,49 @@ interface WriteCall extends Caller {
   readonly options: WriteCallOptions;
   readonly deadline: number;
   readonly ticket: number;
-  turnMs: number;
   settle(outcome: SqlOutcome): void;
 }
 
 const ACTION = "Cannot write to the database";
-/** Each member's share of a round. */
-const SLICE_MS = 20;
+const RENEW_MS = 200;
 export const MAX_CALLS = 65_536;
-const MAX_BATCH_CALLS = 256;
-const MAX_BATCH_BYTES = 512 << 10;
 
 export class Writer {
   readonly #group: SqliteGroup;
   readonly #machine: SqliteMachine;
   readonly #settings: WriterSettings;
   readonly #clock: Clock;
-  readonly #budget: HostBudget;
   readonly #session: Session<Part, boolean>;
   readonly #coordinator: Coordinator;
   readonly #shedder: LoadShedder;
-  readonly #quick = new QuickStatements();
   readonly #deadlocks = new DeadlockGuard<WriteCall>((blocked, why) =>
     this.#fail(blocked, notWritten("timeout", why))
   );
   /** The unsettled calls, oldest first. */
   readonly #calls = new Set<WriteCall>();
+  readonly #readOnlyCalls = new Set<WriteCall>();
   /** The calls that the current round has run. */
   readonly #outcomes = new Map<WriteCall, SqlOutcome>();
+  /** The calls that the thread may commit, and that have no outcome yet. */
+  #committing: readonly WriteCall[] = [];
   /**
    * The forwarded batch. The leader may run it until we get our next receipt.
    */
   #forwarded: { readonly id: number; readonly calls: WriteCall[] } | undefined;
   /** Batches forwarded by followers, each with its response callback. */
   readonly #batches = new Map<ForwardedBatch, () => void>();
-  /** While calls run: the time at which this member's turn expires. */
-  #turnEndsAt = Infinity;
+  /** True while a slow read-only transaction occupies the scratch copy. */
+  #declinesBatches = false;
+  /** Grows while renewals arrive too late, as from a process that blocks. */
+  #extraTurnMs = 0;
   #isRunning = false;
   #refusal: RaftError | undefined;
 
   constructor(
     group: SqliteGroup,
     machine: SqliteMachine,
-    budget: HostBudget,
     settings: WriterSettings,
   ) {
-    this.#budget = budget;
     this.#group = group;
     this.#machine = machine;
     this.#settings = settings;
@@ -138,7 +144,7 @@ export class Writer {
   /** Resolves with the result of `work` once its round is accepted. */
   submit(work: Work, options: WriteCallOptions): Promise<unknown> {
     const { clock, timeoutMs } = this.#settings;
-    const { signal, turnMs = this.#settings.turnMs } = options;
+    const { signal } = options;
     const deadline = clock.now() + (options.timeoutMs ?? timeoutMs);
     signal?.throwIfAborted();
     if (this.#refusal !== undefined) throw this.#refusal;
@@ -157,33 +163,47 @@ export class Writer {
     const timer = clock.setTimer(expire, deadline - clock.now());
     const settle = (outcome: SqlOutcome) => {
       if (!this.#calls.delete(call)) return;
+      this.#readOnlyCalls.delete(call);
       clock.clearTimer(timer);
       if (signal !== undefined) removeOnAbort(signal, abort);
       if ("error" in outcome) reject(outcome.error);
       else resolve(outcome.value);
     };
     const check = () => {
-      // Check the deadline directly, because timers cannot fire while SQLite
-      // runs.
+      // The timer cannot fire while a callback blocks this thread.
       if (clock.now() > deadline) expire();
       if (!this.#calls.has(call)) throw this.#timeoutError();
     };
+    const beginCommit = () => {
+      check();
+      if (!options.readOnly) this.#committing = [call];
+    };
     if (typeof work === "function") work = this.#deadlocks.watch(work);
-    const call = {
+    const call: WriteCall = {
       work,
       options,
       deadline,
       ticket,
-      turnMs,
       promise,
       check,
+      beginCommit,
       settle,
     };
     if (signal !== undefined) addOnAbort(signal, abort);
     this.#calls.add(call);
+    if (options.readOnly) this.#readOnlyCalls.add(call);
     this.#deadlocks.add(call);
     runDetached(() => this.#run());
     return promise;
+  }
+
+  /** Runs work that may commit several times, in a round of its own. */
+  isolate<T>(
+    work: (thread: Thread) => Promise<T>,
+    options: WaitOptions,
+  ): Promise<T> {
+    const run = (caller: Caller) => this.#machine.scratch.isolate(work, caller);
+    return this.submit(run, { ...options, needsOwnRound: true }) as Promise<T>;
   }
 
   /** Refuses further calls, and resolves when the waiting ones have settled. */
@@ -194,9 +214,7 @@ export class Writer {
 
   #take(batch: ForwardedBatch): Promise<void> {
     return new Promise((respond) => {
-      // A slow transaction of this member must not hold up the others.
-      const isOverdue = this.#clock.now() > this.#turnEndsAt;
-      if (isOverdue || this.#refusal !== undefined) return respond();
+      if (this.#declinesBatches || this.#refusal) return respond();
       this.#batches.set(batch, respond);
       this.#run();
     });
@@ -228,30 +246,61 @@ export class Writer {
       this.#fail(this.#calls, notWritten("noState", why));
     }
     const isStopped = this.#failIfStopped();
+    await this.#runReadOnly();
     if (isStopped || !this.#coordinator.isLeader) {
       this.#respond([...this.#batches.keys()]);
-      if (this.#calls.size === 0 || await this.#forward()) return;
+      if (await this.#forward()) return;
     }
-    // The first copy of a large database takes far longer than a turn.
-    if (!this.#refresh()) return await this.#machine.scratch.prefetch();
-    const [first] = this.#calls;
-    const turnMs = first === undefined
-      ? this.#settings.turnMs
-      : Math.min(first.turnMs, first.deadline - this.#clock.now());
-    if (!await this.#coordinator.claimTurn(turnMs)) return;
-    const startedAt = this.#clock.now();
-    while (!this.#refresh()) await pause(this.#clock);
-    this.#takeReceipt();
-    this.#turnEndsAt = startedAt + turnMs;
-    if (!await this.#round(first?.turnMs ?? turnMs)) {
-      this.#prepareRetry(this.#clock.now() - startedAt);
+    if (this.#batches.size === 0 && this.#waiting().next().done) return;
+    const { scratch } = this.#machine;
+    // The first copy of a large database is no reason to hold up the others.
+    await scratch.use(noop);
+    const onTick = () => this.#coordinator.renewTurn();
+    const renewals = new Ticker({
+      clock: this.#clock,
+      tickMs: RENEW_MS,
+      onTick,
+    });
+    try {
+      renewals.start();
+      const turnMs = this.#settings.turnMs + this.#extraTurnMs;
+      if (!await this.#coordinator.claimTurn(turnMs)) return;
+      const startedAt = this.#clock.now();
+      const isAccepted = await scratch.use(() => this.#round());
+      const roundMs = this.#clock.now() - startedAt;
+      this.#extraTurnMs = isAccepted || !scratch.version ? 0 : 2 * roundMs;
+      if (!isAccepted) this.#failUnrepeatable();
+      this.#outcomes.clear();
+    } finally {
+      renewals.stop();
     }
-    this.#outcomes.clear();
   }
 
-  #refresh(): boolean {
-    if (this.#group.status().stopped) throw closedError();
-    return !this.#machine.isApplying && this.#machine.scratch.refresh();
+  /** The writes that the current round has not run, oldest first. */
+  #waiting(): IteratorObject<WriteCall> {
+    return this.#calls.values()
+      .filter((call) => !call.options.readOnly && !this.#outcomes.has(call));
+  }
+
+  /** Read-only transactions have passed a barrier, so they need no round. */
+  async #runReadOnly(): Promise<void> {
+    const hasTime = this.#startSlice();
+    // Members that get no receipt take turns instead.
+    const decline = () => {
+      this.#declinesBatches = true;
+      this.#respond([...this.#batches.keys()]);
+    };
+    for (const call of this.#readOnlyCalls) {
+      const timer = this.#clock.setTimer(decline, SLICE_MS);
+      try {
+        const run = () => this.#execute(call);
+        this.#deliver(call, await this.#machine.scratch.use(run));
+      } finally {
+        this.#clock.clearTimer(timer);
+        this.#declinesBatches = false;
+      }
+      if (!hasTime()) break;
+    }
   }
 
   /**
@@ -261,24 +310,25 @@ export class Writer {
   async #forward(): Promise<boolean> {
     if (this.#forwarded !== undefined) return this.#takeReceipt();
     if (this.#group.status().leader === null) return false;
-    const sent = new Map<WriteCall, readonly Statement[]>();
-    let bytes = 0;
-    for (const call of this.#calls) {
-      const { options, work } = call;
-      if (typeof work === "function" || options.foreignKeys === false) break;
-      if (!this.#quick.has(work) || sent.size === MAX_BATCH_CALLS) break;
-      bytes += encodeCbor(work).length;
-      if (bytes > MAX_BATCH_BYTES) break;
-      sent.set(call, work);
-    }
-    if (sent.size === 0) return false;
+    const { timeoutMs } = this.#settings;
+    // The leader gives a statement only the default time.
+    const calls = takeBatch(
+      this.#waiting(),
+      ({ options, work }) =>
+        typeof work === "function" || options.foreignKeys === false ||
+          Number(options.timeoutMs) > timeoutMs ||
+          estimateBytes(work) > MAX_BATCH_BYTES
+          ? undefined
+          : work,
+    );
+    if (calls.length === 0) return false;
     const id = this.#newId();
-    this.#forwarded = { id, calls: [...sent.keys()] };
+    this.#forwarded = { id, calls };
     await this.#coordinator.forward({
       member: this.#group.id,
       id,
       after: this.#machine.summary.version,
-      calls: [...sent.values()],
+      calls: calls.map(({ work }) => work as readonly Statement[]),
     });
     return this.#takeReceipt();
   }
@@ -294,31 +344,32 @@ export class Writer {
       this.#fail(calls, notWritten("sessionExpired", why));
     }
     this.#forwarded = undefined;
-    const outcomes = isPurged ? [] : decodeOutcomes(receipt.results);
-    outcomes.forEach((outcome, at) => this.#deliver(calls[at], outcome));
-    return outcomes.length > 0;
+    if (isPurged) return false;
+    const replies = decodeOwnCbor(receipt.results) as ForwardedReply[];
+    for (const [at, reply] of replies.entries()) {
+      const outcome = "errcode" in reply ? fromPlain(reply) : { value: reply };
+      this.#deliver(calls[at], outcome);
+    }
+    return replies.length > 0;
   }
 
-  /** Runs one round on a fresh copy. Returns false if the machine refuses it. */
-  async #round(turnMs: number): Promise<boolean> {
+  /** Runs one round. Returns false if the machine refuses it, or its copy is lost. */
+  async #round(): Promise<boolean> {
     const machine = this.#machine;
-    const { scratch, state: { blockCount }, summary: { version } } = machine;
-    const hasTime = this.#startSlice();
-    let needsOwnRound = false;
-    for (const call of this.#calls) {
-      // A call that needs a longer turn begins a round of its own.
-      if (call.turnMs > turnMs) break;
-      if (call.options.needsOwnRound && this.#outcomes.size > 0) break;
-      needsOwnRound = call.options.needsOwnRound === true;
-      const outcome = await this.#budget.run(() => this.#execute(call), this);
-      this.#outcomes.set(call, outcome);
-      if (needsOwnRound || !hasTime()) break;
-    }
-    this.#turnEndsAt = Infinity;
-    const batches = needsOwnRound ? [] : [...this.#batches.keys()];
+    const { scratch } = machine;
+    const [version = 0, oldCount] = [scratch.version, scratch.begin()];
+    this.#takeReceipt();
+    const isShared = await this.#runCalls();
+    const batches = isShared ? [...this.#batches.keys()] : [];
     const receipts = await this.#runBatches(batches, version);
-    if (scratch.connection.failure) throw scratch.connection.failure;
-    if (!await this.#propose(version, blockCount, receipts)) return false;
+    const changes = scratch.version === version &&
+      await scratch.collect(oldCount);
+    if (!changes) {
+      // The statement that has cost the copy must not run again.
+      this.#respond(batches);
+      return false;
+    }
+    if (!await this.#propose(version, changes, receipts)) return false;
     if (machine.summary.version === version + 1 && !machine.isApplying) {
       scratch.confirm();
     }
@@ -334,21 +385,80 @@ export class Writer {
     call.settle(outcome);
   }
 
+  /** Runs this member's share of a round. Returns true if others may join it. */
+  async #runCalls(): Promise<boolean> {
+    const { scratch } = this.#machine;
+    const hasTime = this.#startSlice();
+    do {
+      const [first] = this.#waiting();
+      if (first === undefined) break;
+      if (first.options.needsOwnRound && this.#outcomes.size > 0) break;
+      if (typeof first.work === "function") {
+        this.#outcomes.set(first, await this.#execute(first));
+      } else await this.#runStatements();
+      this.#committing = [];
+      if (first.options.needsOwnRound || scratch.version === undefined) {
+        return false;
+      }
+    } while (hasTime());
+    return true;
+  }
+
+  /** Runs a call whose work is a function. */
   async #execute(call: WriteCall): Promise<SqlOutcome> {
-    const { check, options, work } = call;
-    try {
-      // The caller may have given up while the call waited for the budget.
+    const { check, options: { needsOwnRound, signal }, work } = call;
+    const run = async () => {
       check();
-      if (typeof work === "function") return { value: await work(call) };
-      const { connection } = this.#machine.scratch;
-      const hasTime = this.#startSlice();
-      const value = connection.runAll(work, options, check);
-      if (connection.isPlain && hasTime()) this.#quick.add(work);
-      else this.#quick.delete(work);
-      return { value };
+      return typeof work === "function" && await work(call);
+    };
+    try {
+      // An abort ends a long operation, but is not worth a copy otherwise.
+      const abort = needsOwnRound ? signal : undefined;
+      return { value: await this.#limit(run(), [call], abort) };
     } catch (error) {
       return { error };
     }
+  }
+
+  /** Runs the oldest calls that consist of statements, as one job. */
+  async #runStatements(): Promise<void> {
+    const calls = this.#committing = takeBatch(
+      this.#waiting(),
+      ({ work }) => typeof work === "function" ? undefined : work,
+    );
+    const now = this.#clock.now();
+    const writes = calls.map(({ deadline, options, work }) => ({
+      statements: work as readonly Statement[],
+      foreignKeys: options.foreignKeys,
+      timeLeftMs: deadline - now,
+    }));
+    const job = this.#machine.scratch.thread.call("write", writes);
+    for (
+      const [at, outcome] of (await this.#limit(job, calls) ?? []).entries()
+    ) {
+      const call = calls[at] as WriteCall;
+      if (this.#clock.now() > call.deadline) {
+        this.#fail([call], this.#timeoutError());
+      }
+      this.#outcomes.set(call, fromPlain(outcome));
+    }
+  }
+
+  #limit<T>(
+    work: Promise<T>,
+    calls: Iterable<WriteCall>,
+    signal?: AbortSignal,
+  ): Promise<T | undefined> {
+    return this.#machine.scratch.limit(work, this.#timeFor(calls), signal);
+  }
+
+  /** Returns the time that the most patient caller has left, or the default. */
+  #timeFor(calls: Iterable<WriteCall>): number {
+    let { timeoutMs } = this.#settings;
+    for (const { deadline } of calls) {
+      timeoutMs = Math.max(timeoutMs, deadline - this.#clock.now());
+    }
+    return timeoutMs;
   }
 
   /** Returns the receipts of the round, including that of this member. */
@@ -364,10 +474,10 @@ export class Writer {
       const isFenced = (summary.receipts.get(member)?.version ?? 0) > after ||
         receipts.some(([other]) => other === member);
       if (isFenced || after > base) continue;
-      const run = () =>
-        runBatch(scratch.connection, batch, room, this.#startSlice());
-      const results = await this.#budget.run(run, this);
-      receipts.push([member, id, results]);
+      const job = scratch.thread.call("writeForwarded", batch.calls, room);
+      const replies = await this.#limit(job, []);
+      if (replies === undefined) break;
+      receipts.push([member, id, encodeCbor(replies)]);
     }
     return receipts;
   }
@@ -378,18 +488,14 @@ export class Writer {
    */
   async #propose(
     base: number,
-    oldCount: number,
+    { blockCount, blocks }: Changes,
     receipts: Receipt[],
   ): Promise<boolean> {
     const { scratch } = this.#machine;
-    const { blockCount, blocks } = scratch.collect(oldCount);
     const head = { member: this.#group.id, round: this.#newId(), base };
     const commit = { blockCount, receipts, isImport: scratch.isImport };
     const step = Math.ceil(this.#settings.partBytes / BLOCK_BYTES);
-    let { timeoutMs } = this.#settings;
-    for (const { deadline } of this.#outcomes.keys()) {
-      timeoutMs = Math.max(timeoutMs, deadline - this.#clock.now());
-    }
+    const timeoutMs = this.#timeFor(this.#outcomes.keys());
     for (let position = 0;; position++) {
       const rest = blocks.subarray(position * step);
       const patches = scratch.diff(rest.subarray(0, step), base + 1);
@@ -410,12 +516,11 @@ export class Writer {
     }
   }
 
-  #prepareRetry(attemptMs: number): void {
+  #failUnrepeatable(): void {
     for (const call of this.#outcomes.keys()) {
-      call.turnMs += 2 * attemptMs;
       if (call.options.retry !== false) continue;
       const why =
-        "another member wrote during the transaction. Run it again, or raise its turnMs";
+        "this member lost its turn during the transaction. Run it again";
       call.settle({ error: notWritten("writeConflict", why) });
     }
   }
@@ -423,12 +528,11 @@ export class Writer {
   /** Handles a file error, which can only occur before a round's last part. */
   #abandon(cause: unknown): void {
     this.#outcomes.clear();
-    this.#turnEndsAt = Infinity;
+    this.#committing = [];
     this.#respond([...this.#batches.keys()]);
     if (this.#failIfStopped()) return;
     const message = `${ACTION}: ${messageOf(cause)}`;
     this.#fail(this.#calls, new RaftError("storageFailed", message, { cause }));
-    this.#machine.scratch.discard();
   }
 
   /** If the member has stopped, fails all calls and returns true. */
@@ -443,6 +547,7 @@ export class Writer {
   #fail(calls: Iterable<WriteCall>, error: RaftError): void {
     for (const call of calls) {
       const isInDoubt = this.#outcomes.has(call) ||
+        this.#committing.includes(call) ||
         this.#forwarded?.calls.includes(call);
       const outcome = isInDoubt ? "unknown" : "notAppended";
       call.settle({ error: withOutcome(error, outcome) });

@@ -5,7 +5,7 @@ import { defineMachine } from "../../../mod.ts";
 import {
   BLOCK_BYTES,
   changedRanges,
-} from "../../../src/codec/sqlite_format.ts";
+} from "../../../src/codec/sqlite_blocks.ts";
 import { checkSize, MAX_VALUES } from "../../../src/codec/value_size.ts";
 import { Applier } from "../../../src/host/context/applier.ts";
 import { rpcApp } from "../../../src/rpc/mod.ts";

@@ -4,6 +4,7 @@ import type { Database } from "@balsa/raft/sqlite";
 import { createDatabase } from "../../../src/sqlite/database.ts";
 import { SqliteMachine } from "../../../src/sqlite/machine.ts";
 import { watch, withWorld, type World } from "../../support/host/world.ts";
+import { inlineWorkers } from "../../support/sqlite_worker.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 
 const INSERT = "INSERT INTO t VALUES (1)";
@@ -13,7 +14,8 @@ function openAll({ clock, places }: World): Promise<Database[]> {
   const settings = { clock, turnMs: 200, timeoutMs: 10_000, partBytes: 65_536 };
   return Promise.all(places.map(async ({ host }, at) => {
     const directory = temporaryDirectory();
-    const machine = new SqliteMachine({ clock, directory });
+    const startWorker = inlineWorkers(clock);
+    const machine = new SqliteMachine({ clock, directory, startWorker });
     const options = { group: 1, id: at + 1, members, machine };
     return createDatabase(await host.startGroup(options), machine, settings);
   }));

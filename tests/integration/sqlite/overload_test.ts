@@ -1,6 +1,4 @@
 import { describe, it } from "node:test";
-import { assert } from "@std/assert";
-import { TURN_MS } from "../../../src/host/limits/turn_budget.ts";
 import type { SqliteGroup } from "../../../src/sqlite/coordinator.ts";
 import { createDatabase } from "../../../src/sqlite/database.ts";
 import { SqliteMachine } from "../../../src/sqlite/machine.ts";
@@ -8,6 +6,7 @@ import type { Database } from "../../../src/sqlite/types.ts";
 import { assertSheds, delay, run } from "../../support/host/overload.ts";
 import { memberAt, withWorld, type World } from "../../support/host/world.ts";
 import { present } from "../../support/present.ts";
+import { inlineWorkers } from "../../support/sqlite_worker.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { assertValues } from "./members.ts";
 
@@ -23,7 +22,8 @@ function openThree(
   const members = [1, 2, 3].map(memberAt);
   return world.value(Promise.all(members.map(async ({ id }) => {
     const directory = temporaryDirectory();
-    const machine = new SqliteMachine({ clock, directory, setup: undefined });
+    const startWorker = inlineWorkers(clock);
+    const machine = new SqliteMachine({ clock, directory, startWorker });
     const { host } = world.place(id);
     const group = await host.startGroup({ group: 1, id, members, machine });
     if (beforeApply !== undefined) {
@@ -71,50 +71,4 @@ describe("A leader that applies a write later than its writer", () => {
       };
       await run(world, Promise.all(all.map(writeTwice)));
     }));
-});
-
-describe("Many slow statements", () => {
-  const COST_MS = 4;
-  const SQL = "INSERT INTO t VALUES (slow())";
-  const many = <T>(make: () => T) => Array.from({ length: 20 }, make);
-  const LOADS: Record<string, (db: Database) => Promise<unknown>> = {
-    "in one transaction": (db) =>
-      db.transaction(async (tx) => {
-        for (const sql of many(() => SQL)) await tx.run(sql);
-      }),
-    "as concurrent writes": (db) => Promise.all(many(() => db.run(SQL))),
-    "as concurrent queries": (db) =>
-      Promise.all(many(() => db.get("SELECT slow()"))),
-  };
-  for (const [name, load] of Object.entries(LOADS)) {
-    it(`stay within the budget of a turn: ${name}`, () =>
-      withWorld(1, async (world) => {
-        const { clock } = world;
-        const { host } = world.place(1);
-        const turns: number[] = [];
-        const slow = () => {
-          clock.skip(COST_MS);
-          return turns.push(host.status().turnCount);
-        };
-        const machine = new SqliteMachine({
-          clock,
-          directory: temporaryDirectory(),
-          setup: (connection) => connection.function("slow", slow),
-        });
-        const members = [memberAt(1)];
-        const group = await world.value(
-          host.startGroup({ group: 1, id: 1, members, machine }),
-        );
-        const db = createDatabase(group, machine, { ...SETTINGS, clock });
-        await run(world, db.exec("CREATE TABLE t (value)"));
-        await run(world, load(db));
-        // A turn and its continuations can each open a window.
-        const maxCount = 2 * Math.ceil(TURN_MS / COST_MS);
-        const perTurn = Map.groupBy(turns, (turn) => turn).values();
-        assert(
-          [...perTurn].every(({ length }) => length <= maxCount),
-          `${turns}`,
-        );
-      }));
-  }
 });

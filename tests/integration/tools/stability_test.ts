@@ -15,11 +15,7 @@ import { readEntryPoints } from "../../../tools/packages.ts";
 
 const ENTRY_POINTS = [...readEntryPoints()];
 const EXPERIMENTAL = ENTRY_POINTS.filter(([, file]) => isExperimental(file));
-/** The folders of the experimental entry points, and their formats elsewhere. */
-const EXPERIMENTAL_PATHS = [
-  ...EXPERIMENTAL.map(([, file]) => `${dirname(file)}/`),
-  "src/codec/sqlite_format.ts",
-];
+const EXPERIMENTAL_PATHS = EXPERIMENTAL.map(([, file]) => `${dirname(file)}/`);
 
 describe("Experimental features", () => {
   let graph: ModuleGraph;
@@ -42,14 +38,10 @@ describe("Experimental features", () => {
     return found;
   }
 
-  it("are not imported by a stable entry point, except for `balsa export-sqlite`", () => {
-    const cli = "src/cli/main.ts";
+  it("are not imported by a stable entry point", () => {
     const stable = ENTRY_POINTS.map(([, file]) => file)
-      .filter((file) => !isExperimental(file) && file !== cli);
+      .filter((file) => !isExperimental(file));
     assertEquals(findDependencies(stable), []);
-    assertEquals(findDependencies([cli]), [
-      "src/recovery/backup/export_sqlite.ts -> src/codec/sqlite_format.ts",
-    ]);
   });
 
   it("are not imported by the examples that the README recommends", () => {

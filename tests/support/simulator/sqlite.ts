@@ -16,6 +16,7 @@ import { type Database, SqlError } from "../../../src/sqlite/mod.ts";
 import type { SimRandom } from "../../../src/simulator/base/prng.ts";
 import { fail } from "../../../src/simulator/base/violation.ts";
 import type { SimOptions } from "../../../src/simulator/options/options.ts";
+import { inlineWorkers } from "../sqlite_worker.ts";
 import { Deployment, type Server } from "./scenarios/deployment.ts";
 import type { Scenario } from "./scenarios/scenario.ts";
 import type { SimParts } from "../../../src/simulator/world/context.ts";
@@ -145,7 +146,11 @@ export class SqliteScenario implements Scenario {
     // A simulated crash leaves the real files open.
     this.#machines.get(server)?.close();
     const directory = join(this.#directory, `${id}`);
-    const machine = new SqliteMachine({ clock, directory });
+    const machine = new SqliteMachine({
+      clock,
+      directory,
+      startWorker: inlineWorkers(clock),
+    });
     this.#machines.set(server, machine);
     const group = await host.startGroup({
       group: 1,

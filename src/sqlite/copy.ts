@@ -1,0 +1,223 @@
+/**
+ * A private copy of the state file, with the thread that runs SQL on it. The
+ * copy changes only between two uses, so a statement sees one version however
+ * long it runs, and `apply` never waits for it.
+ *
+ * The offsets are from https://sqlite.org/fileformat2.html, section 1.3.
+ *
+ * @module
+ */
+import { resolveLinks } from "../../storage/node/file_system.ts";
+import { crc32 } from "../codec/checksum.ts";
+import { BLOCK_BYTES, RUN_BLOCKS } from "../codec/sqlite_blocks.ts";
+import type { Summary } from "../codec/sqlite_format.ts";
+import { viewOf } from "../util/bytes.ts";
+import { noop } from "../util/tasks.ts";
+import { within } from "../util/timers.ts";
+import type { EngineOptions } from "./engine.ts";
+import {
+  type CacheDirectory,
+  type CacheFile,
+  pause,
+  PREFETCH_BLOCKS,
+  type StateFile,
+} from "./files.ts";
+import { type StartWorker, startWorker, Thread } from "./thread.ts";
+
+const HEADER = { journalMode: 18, changeCounter: 24, validFor: 92 } as const;
+const JOURNAL_MODE = { read: 0x0101, write: 0x0202 } as const;
+/** The time that work gets to end after its last caller has given up. */
+const GRACE_MS = 1_000;
+
+/** What a copy follows. */
+export interface CopySource {
+  readonly state: StateFile;
+  readonly summary: Summary;
+  readonly isApplying: boolean;
+}
+
+export interface CopyOptions extends Omit<EngineOptions, "mode" | "path"> {
+  readonly startWorker?: StartWorker | undefined;
+}
+
+export class Copy {
+  /** The version of the state while the copy is in use, unless it is discarded. */
+  version: number | undefined;
+  /** Makes the next refresh drop the statements that were prepared before. */
+  hasOldSchema = false;
+  protected readonly source: CopySource;
+  readonly #directory: CacheDirectory;
+  readonly #mode: EngineOptions["mode"];
+  readonly #options: CopyOptions;
+  #file: CacheFile | undefined;
+  #thread: Thread | undefined;
+  #isConnected = false;
+  /** Blocks below this number match the state, except those in `#stale`. */
+  #copiedCount = 0;
+  readonly #stale = new Set<number>();
+  #lastUse: Promise<unknown> = Promise.resolve();
+
+  constructor(
+    source: CopySource,
+    directory: CacheDirectory,
+    mode: EngineOptions["mode"],
+    options: CopyOptions,
+  ) {
+    this.source = source;
+    this.#directory = directory;
+    this.#mode = mode;
+    this.#options = options;
+  }
+
+  /** Only for work inside {@linkcode use}. */
+  get thread(): Thread {
+    if (this.#thread === undefined) {
+      const { startWorker: start = startWorker, ...options } = this.#options;
+      const path = resolveLinks(this.file.path);
+      this.#thread = new Thread(start({ ...options, mode: this.#mode, path }));
+    }
+    this.#isConnected = true;
+    return this.#thread;
+  }
+
+  invalidate(block: number): void {
+    if (block < this.#copiedCount) this.#stale.add(block);
+  }
+
+  invalidateFrom(block: number): void {
+    this.#copiedCount = Math.min(this.#copiedCount, block);
+  }
+
+  /**
+   * Waits for earlier uses, brings the copy up to date, and runs `work`. An error
+   * leaves the copy's content unknown, so it discards the copy.
+   */
+  use<T>(work: () => T | Promise<T>): Promise<T> {
+    const result = this.#lastUse.then(() => this.#refresh()).then(work);
+    this.#lastUse = result.catch(() => this.discard());
+    return result;
+  }
+
+  /**
+   * Settles like `work`. If that outlasts its callers, it may never end, so this
+   * discards the copy and resolves with `undefined`.
+   */
+  async limit<T>(
+    work: Promise<T>,
+    timeoutMs: number,
+    signal?: AbortSignal,
+  ): Promise<T | undefined> {
+    const { clock } = this.#directory;
+    try {
+      await within(work.catch(noop), timeoutMs + GRACE_MS, { clock, signal });
+    } catch {
+      return void this.discard();
+    }
+    return await work;
+  }
+
+  /** Discards the copy if one of these blocks is damaged. */
+  check(first: number, count: number): Promise<void> {
+    return this.use(() => {
+      this.file.confirm();
+      if (!this.isIntact(first, count)) this.discard();
+    }).catch(noop);
+  }
+
+  /** Deletes the copy and stops its thread. The next use gets new ones. */
+  discard(): void {
+    this.#thread?.stop();
+    this.#file?.release();
+    this.#thread = this.#file = this.version = undefined;
+    this.#isConnected = false;
+    this.#copiedCount = 0;
+    this.#stale.clear();
+  }
+
+  protected get file(): CacheFile {
+    const kind = this.#mode === "read" ? "reader" : "scratch";
+    return this.#file ??= this.#directory.create(kind);
+  }
+
+  protected pause(): Promise<void> {
+    return pause(this.#directory.clock);
+  }
+
+  protected markCurrent(): void {
+    this.#stale.clear();
+    this.#copiedCount = this.source.state.blockCount;
+  }
+
+  /** Returns false if a block differs from the state although it is not stale. */
+  protected isIntact(first: number, count: number): boolean {
+    const { state } = this.source;
+    const end = Math.min(first + count, this.#copiedCount);
+    for (let block = first; block < end; block++) {
+      if (this.#stale.has(block)) continue;
+      const content = this.file.read(block * BLOCK_BYTES, BLOCK_BYTES);
+      if (block === 0) {
+        stamp(content, viewOf(state.read(0)).getUint32(HEADER.changeCounter));
+      }
+      if (crc32(content, block) !== state.checksumOf(block)) return false;
+    }
+    return true;
+  }
+
+  async #refresh(): Promise<void> {
+    const { source } = this;
+    while (source.isApplying || !this.#isCurrent) {
+      // A writer holds an exclusive lock, so it would keep its cached pages.
+      if (this.#isConnected && (this.#mode === "write" || this.hasOldSchema)) {
+        this.#isConnected = this.hasOldSchema = false;
+        await this.#thread?.call("disconnect");
+      } else if (source.isApplying || !this.#copySome()) {
+        await source.state.prefetch(this.#copiedCount);
+      }
+    }
+    this.version = source.summary.version;
+  }
+
+  get #isCurrent(): boolean {
+    const { blockCount } = this.source.state;
+    return this.#stale.size === 0 && this.#copiedCount === blockCount &&
+      this.file.size <= blockCount * BLOCK_BYTES;
+  }
+
+  /** Copies some outdated blocks. Returns true if the copy equals the state. */
+  #copySome(): boolean {
+    const { blockCount } = this.source.state;
+    let budget = PREFETCH_BLOCKS;
+    for (; this.#copiedCount < blockCount; budget -= RUN_BLOCKS) {
+      if (budget <= 0) return false;
+      const count = Math.min(RUN_BLOCKS, blockCount - this.#copiedCount);
+      this.#copy(this.#copiedCount, count);
+      this.#copiedCount += count;
+    }
+    for (const block of this.#stale) {
+      if (budget-- <= 0) return false;
+      if (block < blockCount) this.#copy(block, 1);
+      this.#stale.delete(block);
+    }
+    const size = blockCount * BLOCK_BYTES;
+    return this.file.size <= size || this.file.shrink(size);
+  }
+
+  #copy(first: number, count: number): void {
+    const bytes = this.source.state.read(first, count);
+    if (first === 0) {
+      viewOf(bytes).setUint16(HEADER.journalMode, JOURNAL_MODE[this.#mode]);
+    }
+    this.file.write(first * BLOCK_BYTES, bytes);
+  }
+}
+
+/**
+ * Gives the first block the header that it has in the state file. A new change
+ * counter tells readers to drop their caches.
+ */
+export function stamp(block: Uint8Array, changeCounter: number): void {
+  const header = viewOf(block);
+  header.setUint16(HEADER.journalMode, JOURNAL_MODE.read);
+  header.setUint32(HEADER.changeCounter, changeCounter);
+  header.setUint32(HEADER.validFor, changeCounter);
+}

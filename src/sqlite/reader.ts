@@ -1,0 +1,110 @@
+/**
+ * Runs the queries of one member. Those that are not lookups wait for the
+ * reader's thread, which takes them in order.
+ *
+ * @module
+ */
+import { messageOf, RaftError } from "../contracts/errors.ts";
+import type { ReadOptions } from "../host/options.ts";
+import { runDetached } from "../util/async_context.ts";
+import { within } from "../util/timers.ts";
+import { takeBatch } from "./batches.ts";
+import type { RawResult } from "./connection.ts";
+import type { SqliteGroup } from "./coordinator.ts";
+import type { Copy } from "./copy.ts";
+import { fromPlain, type SqlOutcome } from "./sql_error.ts";
+import type { Statement } from "./statements.ts";
+import type { WriterSettings } from "./writer.ts";
+
+interface Query extends PromiseWithResolvers<SqlOutcome> {
+  readonly statement: Statement;
+  readonly deadline: number;
+}
+
+const ACTION = "Cannot run the query";
+
+export class Reader {
+  readonly #group: SqliteGroup;
+  readonly #copy: Copy;
+  readonly #settings: WriterSettings;
+  /** The queries whose callers are waiting, oldest first. */
+  readonly #queries = new Set<Query>();
+  #isRunning = false;
+
+  constructor(group: SqliteGroup, copy: Copy, settings: WriterSettings) {
+    this.#group = group;
+    this.#copy = copy;
+    this.#settings = settings;
+  }
+
+  async read(statement: Statement, options: ReadOptions): Promise<RawResult> {
+    const { clock, timeoutMs } = this.#settings;
+    const deadline = clock.now() + (options.timeoutMs ?? timeoutMs);
+    // From here on, the state is as recent as the caller has asked for.
+    const outcome = await this.#group.read(statement, options) ??
+      await this.#submit(statement, deadline, options.signal);
+    if ("error" in outcome) throw outcome.error;
+    return outcome.value as RawResult;
+  }
+
+  #submit(
+    statement: Statement,
+    deadline: number,
+    signal: AbortSignal | undefined,
+  ): Promise<SqlOutcome> {
+    const { clock } = this.#settings;
+    const query = {
+      statement,
+      deadline,
+      ...Promise.withResolvers<SqlOutcome>(),
+    };
+    this.#queries.add(query);
+    if (!this.#isRunning) runDetached(() => this.#run());
+    const late = () =>
+      new RaftError(
+        "timeout",
+        `${ACTION}: it or an earlier query has run for longer than timeoutMs`,
+      );
+    return within(
+      query.promise,
+      deadline - clock.now(),
+      { clock, signal },
+      late,
+    )
+      .finally(() => this.#queries.delete(query));
+  }
+
+  /** Never rejects. */
+  async #run(): Promise<void> {
+    this.#isRunning = true;
+    while (this.#queries.size > 0) {
+      // A later query may need a later version than the refresh will give.
+      const batch = takeBatch(this.#queries, (query) => [query.statement]);
+      await this.#copy.use(() => this.#answer(batch)).catch((cause) => {
+        const { code = "storageFailed", message = messageOf(cause) } =
+          this.#group.status().stopped ?? {};
+        const error = new RaftError(code, `${ACTION}: ${message}`, { cause });
+        for (const query of batch) this.#settle(query, { error });
+      });
+    }
+    this.#isRunning = false;
+  }
+
+  async #answer(batch: readonly Query[]): Promise<void> {
+    const { clock, timeoutMs } = this.#settings;
+    const queries = batch.filter((query) => this.#queries.has(query));
+    const deadline = Math.max(...queries.map((query) => query.deadline));
+    const outcomes = await this.#copy.limit(
+      this.#copy.thread.call("query", queries.map((it) => it.statement)),
+      Math.max(timeoutMs, deadline - clock.now()),
+    );
+    outcomes?.forEach((outcome, at) =>
+      this.#settle(queries[at] as Query, fromPlain(outcome))
+    );
+  }
+
+  #settle(query: Query, outcome: SqlOutcome): void {
+    this.#queries.delete(query);
+    query.resolve(outcome);
+  }
+}

@@ -1,0 +1,55 @@
+/**
+ * Calls an engine in a worker thread. Nothing can interrupt SQLite, so SQL that
+ * may be slow must not run in the thread that sends Raft's heartbeats.
+ *
+ * @module
+ */
+import { Worker } from "node:worker_threads";
+import type { Engine, EngineOptions, Job } from "./engine.ts";
+import { closedError } from "./files.ts";
+import { fromPlain, type PlainOutcome } from "./sql_error.ts";
+import { SOURCE } from "./thread_source.ts";
+
+/** Starts an engine that answers its jobs in order. The simulator has its own. */
+export type StartWorker = (options: EngineOptions) => {
+  postMessage(job: Job): void;
+  on(event: "message", listener: (outcome: PlainOutcome) => void): unknown;
+  on(event: "error", listener: (error: unknown) => void): unknown;
+  terminate(): unknown;
+};
+
+export const startWorker: StartWorker = (workerData) =>
+  // Inherited flags would load the application's preloaded modules again.
+  new Worker(SOURCE, { eval: true, execArgv: [], workerData });
+
+export class Thread {
+  readonly #worker: ReturnType<StartWorker>;
+  readonly #waiting: ((outcome: PlainOutcome) => void)[] = [];
+  #ended: { readonly error: unknown } | undefined;
+
+  constructor(worker: ReturnType<StartWorker>) {
+    this.#worker = worker;
+    worker.on("message", (reply) => this.#waiting.shift()?.(reply));
+    worker.on("error", (error) => this.stop(error));
+  }
+
+  async call<Method extends keyof Engine>(
+    method: Method,
+    ...values: Parameters<Engine[Method]>
+  ): Promise<Awaited<ReturnType<Engine[Method]>>> {
+    if (this.#ended !== undefined) throw this.#ended.error;
+    this.#worker.postMessage([method, ...values]);
+    const outcome = fromPlain(
+      await new Promise((resolve) => this.#waiting.push(resolve)),
+    );
+    if ("error" in outcome) throw outcome.error;
+    return outcome.value as Awaited<ReturnType<Engine[Method]>>;
+  }
+
+  /** Fails all jobs. A running statement continues until it ends by itself. */
+  stop(error: unknown = closedError()): void {
+    this.#ended ??= { error };
+    for (const resolve of this.#waiting.splice(0)) resolve(this.#ended);
+    this.#worker.terminate();
+  }
+}
