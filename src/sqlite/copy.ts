@@ -111,7 +111,8 @@ export class Copy {
     try {
       await within(work.catch(noop), timeoutMs + GRACE_MS, { clock, signal });
     } catch {
-      return void this.discard();
+      this.discard();
+      return undefined;
     }
     return await work;
   }

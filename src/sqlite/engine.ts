@@ -94,7 +94,7 @@ export class Engine {
       this.disconnect();
     }
     const connection = this.#connection;
-    return this.#runSlice(statements, (it) => connection.run(it));
+    return this.#runSlice(statements, (query) => connection.run(query));
   }
 
   /** Returns the outcomes of the first writes. */

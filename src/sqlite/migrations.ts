@@ -9,6 +9,7 @@
 import { findControl } from "../codec/sql_text.ts";
 import { messageOf } from "../contracts/errors.ts";
 import { describeFound } from "../util/describe_value.ts";
+import { isObject } from "../util/is_object.ts";
 import type { Connection } from "./connection.ts";
 import { findDefects } from "./defects.ts";
 import type { ForeignKeys } from "./foreign_keys.ts";
@@ -69,10 +70,10 @@ export async function migrate(
 }
 
 function toHistory(migrations: Migrations): History {
-  return migrations.every((it): it is DrizzleMigration =>
-      Array.isArray(Object(it).sql)
+  return migrations.every((migration) =>
+      isObject(migration) && Array.isArray(migration["sql"])
     )
-    ? drizzleHistory(migrations)
+    ? drizzleHistory(migrations as readonly DrizzleMigration[])
     : scriptHistory(migrations as readonly string[]);
 }
 

@@ -95,7 +95,10 @@ export class Reader {
     const queries = batch.filter((query) => this.#queries.has(query));
     const deadline = Math.max(...queries.map((query) => query.deadline));
     const outcomes = await this.#copy.limit(
-      this.#copy.thread.call("query", queries.map((it) => it.statement)),
+      this.#copy.thread.call(
+        "query",
+        queries.map(({ statement }) => statement),
+      ),
       Math.max(timeoutMs, deadline - clock.now()),
     );
     outcomes?.forEach((outcome, at) =>

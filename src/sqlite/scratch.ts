@@ -59,7 +59,10 @@ export class Scratch extends Copy {
     const touched = await thread.call("listChanges");
     // If the file was replaced, the round would succeed but lose its changes.
     file.confirm();
-    if (await this.#hasDamage(touched, oldCount)) return void this.discard();
+    if (await this.#hasDamage(touched, oldCount)) {
+      this.discard();
+      return undefined;
+    }
     if (touched.size > 0) await thread.call("checkpoint");
     if (this.#isolated !== undefined) await thread.call("disconnect");
     if (this.#isolated === "failed") this.isImport = false;
@@ -75,7 +78,7 @@ export class Scratch extends Copy {
     if (this.#isolated === "failed") {
       return { blockCount: oldCount, blocks: new Uint32Array() };
     }
-    const blocks = Uint32Array.from(touched).filter((it) => it < blockCount);
+    const blocks = Uint32Array.from(touched).filter((at) => at < blockCount);
     return { blockCount, blocks: blocks.sort() };
   }
 

@@ -10,24 +10,27 @@ import { closedError } from "./files.ts";
 import { fromPlain, type PlainOutcome } from "./sql_error.ts";
 import { SOURCE } from "./thread_source.ts";
 
-/** Starts an engine that answers its jobs in order. The simulator has its own. */
-export type StartWorker = (options: EngineOptions) => {
+/** Answers the jobs of an engine in order. The simulator has its own. */
+export interface EngineWorker {
   postMessage(job: Job): void;
   on(event: "message", listener: (outcome: PlainOutcome) => void): unknown;
   on(event: "error", listener: (error: unknown) => void): unknown;
   terminate(): unknown;
-};
+}
 
-export const startWorker: StartWorker = (workerData) =>
+export type StartWorker = (options: EngineOptions) => EngineWorker;
+
+export function startWorker(workerData: EngineOptions): EngineWorker {
   // Inherited flags would load the application's preloaded modules again.
-  new Worker(SOURCE, { eval: true, execArgv: [], workerData });
+  return new Worker(SOURCE, { eval: true, execArgv: [], workerData });
+}
 
 export class Thread {
-  readonly #worker: ReturnType<StartWorker>;
+  readonly #worker: EngineWorker;
   readonly #waiting: ((outcome: PlainOutcome) => void)[] = [];
   #ended: { readonly error: unknown } | undefined;
 
-  constructor(worker: ReturnType<StartWorker>) {
+  constructor(worker: EngineWorker) {
     this.#worker = worker;
     worker.on("message", (reply) => this.#waiting.shift()?.(reply));
     worker.on("error", (error) => this.stop(error));
