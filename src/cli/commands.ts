@@ -711,8 +711,7 @@ statements after BEGIN are queued, and run when you enter COMMIT or ROLLBACK.`,
     examples: ["monday.backup monday.db"],
     notes:
       `The backup must come from a database opened with openDatabase(). FILE is
-created only after all checksums in the backup have been verified. Like
-replicated SQLite, this command is experimental.`,
+created only after all checksums in the backup have been verified.`,
     run: tool("runExportSqlite"),
   },
 };
