@@ -14,7 +14,6 @@ describe("A forwarded statement that reaches the leader late", () => {
         await using three = await openThree();
         const { follower } = three;
         await follower.exec("CREATE TABLE t (a)");
-        // A follower forwards a statement from its second use on.
         await follower.run(INSERT, [1]);
         const { host } = follower.group;
         const request = host.request.bind(host);

@@ -4,6 +4,8 @@
  * @module
  */
 import { assertEquals } from "@std/assert";
+import { readdirSync } from "node:fs";
+import { join } from "node:path";
 import {
   type Database,
   type DatabaseOptions,
@@ -63,6 +65,12 @@ export async function openThree(
       await Promise.all(all.map((db) => db.close()));
     },
   };
+}
+
+/** Returns the path of the member's cache file whose name matches. */
+export function cacheFile(directory: string, name: RegExp): string {
+  const cache = join(directory, "sqlite-cache");
+  return join(cache, present(readdirSync(cache).find((it) => name.test(it))));
 }
 
 /** Asserts that the database is intact, and that a query returns these values. */

@@ -7,6 +7,7 @@ import { DatabaseSync } from "node:sqlite";
 import { describe, it } from "node:test";
 import { openDatabase, SqlError } from "@balsa/raft/sqlite";
 import { present } from "../../support/present.ts";
+import { setupModule } from "../../support/sqlite_setup.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { alone, assertValues, openThree } from "./members.ts";
 
@@ -234,23 +235,20 @@ describe("A call with foreign keys off", () => {
   });
 
   it("looks for orphans only in the tables that a call can affect", async () => {
-    let readCount = 0;
-    await using db = await openDatabase(
-      alone({
-        setup: (it) =>
-          it.function(
-            "spy",
-            { deterministic: true },
-            () => (readCount++, null),
-          ),
-      }),
-    );
+    const setup = setupModule((it, reads) => {
+      it.function("spy", { deterministic: true }, () => (reads.count++, null));
+      it.function("reads", () => reads.count);
+    }, { count: 0 });
+    await using db = await openDatabase(alone({ setup }));
+    const countReads = async () =>
+      Number((await db.run("SELECT reads() AS count")).rows[0]?.["count"]);
     await db.exec(`${TABLE}; CREATE TABLE p (a); CREATE UNIQUE INDEX i ON p (a);
       CREATE TABLE big (a, b AS (spy()) REFERENCES p (a)); INSERT INTO big VALUES (1)`);
     const off = "PRAGMA foreign_keys = OFF;";
-    readCount = 0;
+    const readCount = await countReads();
+    assert(readCount > 0);
     await db.migrate([off + ROW, `PRAGMA defer_foreign_keys = ON; ${ROW}`]);
-    assertEquals(readCount, 0);
+    assertEquals(await countReads(), readCount);
     await assertRejects(
       () => db.exec(`${off} DROP INDEX i`),
       SqlError,

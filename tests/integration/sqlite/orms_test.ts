@@ -202,9 +202,7 @@ describe("Kysely", () => {
   });
 
   it("migrates once on three members, even without transactions", async () => {
-    // Kysely first creates its tables. On a busy computer, such a write could outlast
-    // the default turn, and then conflict with the next member's migration.
-    await using three = await openThree({ turnMs: 60_000 });
+    await using three = await openThree();
     await three.leader.exec(FAMILY);
     await Promise.all(three.all.map((db) => migrate(db, [ROW], true)));
     await assertValues(three.follower, [1, 1]);

@@ -33,11 +33,8 @@ it("a purge erases free pages, scratch files and the results of forwarded statem
       }
       const leads = (db: typeof all[0]) => db.group.status().role === "leader";
       const follower = present(all.find((db) => !leads(db)));
-      // A follower forwards a statement from its second use on.
       const remove = "DELETE FROM t WHERE v LIKE ? RETURNING substr(v, 1, 6)";
-      for (const like of ["none", "secret%"]) {
-        await follower.run(remove, [like]);
-      }
+      await follower.run(remove, ["secret%"]);
       assert(filesWith(root, "secret").length > 0);
       // The follower is last, so its receipt is in the others' snapshots.
       for (const db of all) if (db !== follower) await db.group.purge();

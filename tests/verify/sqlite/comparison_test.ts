@@ -113,8 +113,8 @@ async function assertSameContent(
 }
 
 describe("A cluster matches a standalone database", () => {
-  it("after random concurrent DDL, DML and VACUUM on all members with turnMs: 0", async () => {
-    await using cluster = await startCluster({ turnMs: 0 });
+  it("after random concurrent DDL, DML and VACUUM on all members", async () => {
+    await using cluster = await startCluster();
     using plain = new DatabaseSync(":memory:");
     const schema = "CREATE TABLE commits (position INTEGER PRIMARY KEY)";
     const count = "INSERT INTO commits VALUES (NULL)";

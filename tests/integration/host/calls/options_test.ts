@@ -372,14 +372,14 @@ const SCENARIOS: Readonly<Record<string, (watch: Watch) => unknown>> = {
     const { storage: _, ...options } = hostOptions();
     const directory = temporary("data");
     await using db = await openDatabase(
-      watch({ ...options, ...MEMBER, directory, turnMs: 9 }),
+      watch({ ...options, ...MEMBER, directory, extensions: [] }),
     );
     await db.migrate(["CREATE TABLE a (id INTEGER PRIMARY KEY)"], watch(WAIT));
     await db.exec("DELETE FROM a", watch(WAIT));
     await db.run("DELETE FROM a", [], watch(WAIT));
     await db.batch([["DELETE FROM a", []]], watch(WAIT));
     await db.all("SELECT 1", [], watch({ ...WAIT, consistency: "stale" }));
-    await db.transaction(() => {}, watch(WAIT));
+    await db.transaction(() => {}, watch({ ...WAIT, readOnly: true }));
     await db.vacuum(watch(WAIT));
   },
 

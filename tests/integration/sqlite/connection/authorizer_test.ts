@@ -42,11 +42,6 @@ describe("findDenial()", () => {
     }
   });
 
-  it("refuses a recursive query only for another member", () => {
-    assertEquals(allows(action(AUTH.RECURSIVE)), true);
-    assertEquals(allows(action(AUTH.RECURSIVE), { isForwarded: true }), false);
-  });
-
   it("lets only the reader see what describes one member", () => {
     for (
       const one of [
@@ -70,9 +65,10 @@ describe("findDenial()", () => {
 
 it("isPlainAction() is false for an action that must be checked at each use", () => {
   assertEquals(isPlainAction(action(AUTH.UPDATE, "users")), true);
+  assertEquals(isPlainAction(action(AUTH.RECURSIVE)), true);
   assertEquals(isPlainAction({ ...COUNTER, trigger: "audit" }), true);
   assertEquals(isPlainAction(COUNTER), false);
-  assertEquals(isPlainAction(action(AUTH.RECURSIVE)), false);
+  assertEquals(isPlainAction(action(AUTH.PRAGMA, "user_version")), false);
 });
 
 it("isTuning() is true for a checkpoint and for a setting that is set, not read", () => {

@@ -8,6 +8,7 @@ import {
 } from "../../../../src/sqlite/mod.ts";
 import { MemoryNetwork } from "../../../../src/testing/mod.ts";
 import { assertMentions } from "../../../support/messages.ts";
+import { setupModule } from "../../../support/sqlite_setup.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 
 describe("The shared connections of a database", () => {
@@ -18,14 +19,14 @@ describe("The shared connections of a database", () => {
       members: ["one:1"],
       directory: temporaryDirectory(),
       transport: new MemoryNetwork().transport(),
-      setup(connection) {
+      setup: setupModule((connection) => {
         connection.function("kind", (value) => typeof value);
         connection.function("huge", () => 2n ** 70n);
         connection.aggregate("kinds", {
           start: "",
           step: (all, value) => `${all}${typeof value},`,
         });
-      },
+      }),
     });
     await db.exec(`CREATE TABLE parent (id INTEGER PRIMARY KEY);
       CREATE TABLE child (id REFERENCES parent)`);

@@ -8,6 +8,7 @@ import {
   SqlError,
   type SqlFunctions,
 } from "@balsa/raft/sqlite";
+import { setupModule } from "../../../support/sqlite_setup.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 import { alone, assertValues, openThree } from "../members.ts";
 
@@ -166,7 +167,7 @@ describe("An imported file", () => {
       CREATE INDEX i ON t (twice(b)); INSERT INTO t VALUES (1)`,
     );
     await assertRejects(() => open({ importFrom }), RangeError, "twice");
-    await using db = await open({ importFrom, setup });
+    await using db = await open({ importFrom, setup: setupModule(setup) });
     await db.run("INSERT INTO t VALUES (2)");
     await assertValues(db, [1, 2, 2, 4]);
   });

@@ -1,13 +1,6 @@
 /** The mistakes that a shared, replicated connection invites. */
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import {
-  chmodSync,
-  copyFileSync,
-  readdirSync,
-  renameSync,
-  rmSync,
-  statSync,
-} from "node:fs";
+import { chmodSync, copyFileSync, renameSync, rmSync, statSync } from "node:fs";
 import { execFileSync } from "node:child_process";
 import process from "node:process";
 import { DatabaseSync } from "node:sqlite";
@@ -20,10 +13,11 @@ import {
   type Transaction,
 } from "@balsa/raft/sqlite";
 import { present } from "../../../support/present.ts";
+import { setupModule } from "../../../support/sqlite_setup.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
 import { withVirtualTime } from "../../../support/host/virtual_time.ts";
 import { until } from "../../../support/waiting.ts";
-import { alone, assertValues, openThree } from "../members.ts";
+import { alone, assertValues, cacheFile, openThree } from "../members.ts";
 
 const TABLE = "CREATE TABLE t (a UNIQUE)";
 const INSERT = "INSERT INTO t VALUES (?)";
@@ -52,7 +46,7 @@ describe("The files of a database", () => {
     {
       await using db = await open({ directory });
       await db.run(INSERT, [1]);
-      const path = `${directory}/sqlite-cache/state-1.db`;
+      const path = cacheFile(directory, /^state.*db$/);
       assertEquals(statSync(path).mode & 0o222, 0);
       chmodSync(path, 0o600);
       const other = new DatabaseSync(path);
@@ -91,13 +85,11 @@ describe("The files of a database", () => {
     it(`lose no acknowledged write if one is ${what} (H143)`, async () => {
       for (const name of [/^state.*db$/, /^scratch.*db$/, /-wal$/]) {
         const directory = temporaryDirectory();
-        const cache = `${directory}/sqlite-cache`;
         const written = [0];
         {
           await using db = await open({ directory });
           await db.run(INSERT, [0]);
-          const file = readdirSync(cache).find((file) => name.test(file));
-          interfere(`${cache}/${present(file)}`);
+          interfere(cacheFile(directory, name));
           for (const value of [1, 2, 3]) {
             try {
               await db.run(INSERT, [value]);
@@ -213,12 +205,12 @@ describe("A statement", () => {
   });
 
   it("fails with the error of a function or an aggregate", async () => {
-    const check = (value: unknown) => {
-      if (value === 2) throw new URIError();
-      return Number(value);
-    };
     await using db = await open({
-      setup(connection) {
+      setup: setupModule((connection) => {
+        const check = (value: unknown) => {
+          if (value === 2) throw new URIError();
+          return Number(value);
+        };
         connection.function("scalar", check);
         connection.aggregate("in_start", {
           start: () => check(2),
@@ -233,7 +225,7 @@ describe("A statement", () => {
           step: (sum, _) => sum,
           result: check,
         });
-      },
+      }),
     });
     await db.run("INSERT INTO t VALUES (1), (2), (3)");
     for (const name of ["scalar", "in_start", "in_step", "in_result"]) {
@@ -250,7 +242,9 @@ describe("A statement", () => {
     {
       await using db = await open({
         directory,
-        setup: (it) => it.function("own", { deterministic: true }, (a) => a),
+        setup: setupModule((it) =>
+          it.function("own", { deterministic: true }, (a) => a)
+        ),
       });
       await db.exec("CREATE TABLE u (a); CREATE INDEX i ON u (own(a))");
     }
@@ -416,21 +410,18 @@ describe("A transaction", () => {
     await using three = await openThree();
     const { leader, follower } = three;
     await leader.exec("CREATE TABLE t (a)");
-    for (
-      const [slow, other] of [[follower, leader], [leader, follower]] as const
-    ) {
-      await other.run(INSERT, [1]);
-      const { code } = await assertRejects(
-        () =>
-          slow.transaction(async (tx) => {
-            await tx.run(INSERT, [9]);
-            await other.run(INSERT, [2]);
-          }, { retry: false, turnMs: 50 }),
-        RaftError,
-      );
-      assertEquals(code, "writeConflict");
-    }
-    await assertValues(leader, [1, 2, 1, 2]);
+    const { code } = await assertRejects(
+      () =>
+        follower.transaction(async (tx) => {
+          await tx.run(INSERT, [9]);
+          // Its renewals are lost.
+          follower.group.host.request = () => new Promise(() => {});
+          await leader.run(INSERT, [2]);
+        }, { retry: false }),
+      RaftError,
+    );
+    assertEquals(code, "writeConflict");
+    await assertValues(leader, [2]);
   });
 
   it("runs once if the leader commits it and stops without a response", async () => {

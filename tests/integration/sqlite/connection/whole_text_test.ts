@@ -6,6 +6,7 @@ import { type Database, openDatabase } from "../../../../src/sqlite/mod.ts";
 import { narrow } from "../../../../src/sqlite/functions.ts";
 import { scaled } from "../../../support/effort.ts";
 import { type Draw, drawFrom } from "../../../support/random.ts";
+import { setupModule } from "../../../support/sqlite_setup.ts";
 import { alone } from "../members.ts";
 
 const TEXT = "a\0é\0";
@@ -91,24 +92,35 @@ function generate(draw: Draw): string {
 
 describe("Text with a NUL character", () => {
   let db: Database;
-  let calls = 0;
   before(async () => {
     db = await openDatabase(alone({
-      setup(connection) {
-        connection.function("nul", () => TEXT);
-        connection.function("next", () => BigInt(++calls));
-        connection.function("seen", (value) => JSON.stringify(value));
-        connection.aggregate("last", {
-          start: "",
-          step: (_, value) => `${value}`,
-        });
-      },
+      setup: setupModule(
+        (connection, text, counter) => {
+          connection.function("nul", () => text);
+          connection.function("next", () => BigInt(++counter.calls));
+          connection.function("calls", () => counter.calls);
+          connection.function("seen", (value) => JSON.stringify(value));
+          connection.aggregate("last", {
+            start: "",
+            step: (_, value) => `${value}`,
+          });
+        },
+        TEXT,
+        { calls: 0 },
+      ),
     }));
     await db.exec(
       `${SCHEMA}; CREATE TABLE notes (id INTEGER PRIMARY KEY, body)`,
     );
   });
   after(() => db.close());
+
+  /** Returns how often each thread has called `next`. */
+  async function countCalls() {
+    const sql = "SELECT calls() AS count";
+    const reader = Number((await db.get(sql))?.["count"]);
+    return { reader, writer: Number((await db.run(sql)).rows[0]?.["count"]) };
+  }
 
   it("is whole on every path", async () => {
     for (const source of SOURCES) {
@@ -143,9 +155,10 @@ describe("Text with a NUL character", () => {
     const sql =
       `WITH RECURSIVE n (i) AS (SELECT next() UNION ALL SELECT next() FROM n LIMIT 1000)
       SELECT nul() AS text FROM n`;
-    calls = 0;
+    const { reader } = await countCalls();
     assertEquals(await db.get(sql), { text: TEXT });
-    assert(calls < 3, `it has read ${calls} rows`);
+    const calls = (await countCalls()).reader - reader;
+    assert(calls > 0 && calls < 3, `it has read ${calls} rows`);
   });
 
   // SQLite checks the rows of these tables with a nested query, which has a column.
@@ -172,7 +185,9 @@ describe("Text with a NUL character", () => {
     const plain = new DatabaseSync(":memory:", {
       enableDoubleQuotedStringLiterals: true,
     });
-    plain.function("next", () => BigInt(++calls));
+    const calls = await countCalls();
+    let thread: keyof typeof calls = "reader";
+    plain.function("next", () => BigInt(++calls[thread]));
     plain.exec(SCHEMA);
     const draw = drawFrom(1);
     for (let round = 0; round < scaled(10_000); round++) {
@@ -182,13 +197,12 @@ describe("Text with a NUL character", () => {
       Reflect.apply(Reflect.get(statement, "setReturnArrays"), statement, [
         true,
       ]);
-      calls = 0;
+      thread = sql.includes(" RETURNING ") ? "writer" : "reader";
       const expected = statement.all().map((row) =>
         Object.values(row).map(narrow)
       );
-      calls = 0;
       const options = { arrays: true } as const;
-      const found = sql.includes(" RETURNING ")
+      const found = thread === "writer"
         ? (await db.run(sql, [], options)).rows
         : await db.all(sql, [], options);
       assertEquals<unknown>(
