@@ -364,6 +364,9 @@ export type HostEvent =
      * `destroyGroup` or replace the member soon: the storage cannot delete old
      * files until then, and a full disk stops all groups of the host. The host
      * repeats this event while the files grow.
+     *
+     * Also reports damage to the state file of a replicated SQLite database,
+     * which the member rebuilds by itself.
      */
     readonly type: "damaged";
     readonly damage: StorageDamage;

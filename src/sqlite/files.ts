@@ -14,8 +14,9 @@ import { join } from "node:path";
 import { type FileCheck, pinFile } from "../../storage/node/file_guard.ts";
 import { removePath } from "../../storage/node/file_system.ts";
 import { crc32 } from "../codec/checksum.ts";
-import { RaftError } from "../contracts/errors.ts";
+import { isRaftError, RaftError } from "../contracts/errors.ts";
 import type { Clock } from "../util/clock.ts";
+import { sleep } from "../util/timers.ts";
 import { BLOCK_BYTES, RUN_BLOCKS } from "../codec/sqlite_blocks.ts";
 
 /** Freeing a gigabyte in one call would block for hundreds of milliseconds. */
@@ -30,8 +31,7 @@ const FLUSH_BYTES = 8 << 20;
 export const PREFETCH_BLOCKS: number = 16 * RUN_BLOCKS;
 
 /** The advice in the error for a cache file that was removed or replaced. */
-export const CACHE_ADVICE =
-  "No data is lost. If this recurs, restart the member, which rebuilds the file";
+export const CACHE_ADVICE = "No data is lost, and the member rebuilds the file";
 
 /** Yields to the event loop. */
 export function pause(clock: Clock): Promise<void> {
@@ -43,6 +43,8 @@ export class CacheDirectory {
   readonly path: string;
   readonly clock: Clock;
   readonly files: Set<CacheFile> = new Set();
+  /** Called once for each state file that turns out to be damaged. */
+  onDamage: ((error: RaftError) => void) | undefined;
   #isOpen = false;
   #removals: Promise<void> | undefined;
 
@@ -244,6 +246,8 @@ export class StateFile {
   readonly file: CacheFile;
   /** The sum of the checksums of all blocks. */
   checksum = 0;
+  /** Set by the first read that fails. Only a new file can replace this one. */
+  damage: RaftError | undefined;
   readonly #directory: CacheDirectory;
   readonly #checksums: number[] = [];
   /** For each capture, the function that saves a block before it changes. */
@@ -262,14 +266,28 @@ export class StateFile {
 
   /** Blocks beyond the end read as zeros. */
   read(first: number, count = 1): Uint8Array {
-    const bytes = this.file.read(first * BLOCK_BYTES, count * BLOCK_BYTES);
-    for (const [block, content] of blocksIn(bytes, first)) {
-      if (block >= this.blockCount) content.fill(0);
-      else if (crc32(content, block) !== this.#checksums[block]) {
-        throw damaged(this.file, block * BLOCK_BYTES);
+    return this.guard(() => {
+      const bytes = this.file.read(first * BLOCK_BYTES, count * BLOCK_BYTES);
+      for (const [block, content] of blocksIn(bytes, first)) {
+        if (block >= this.blockCount) content.fill(0);
+        else if (crc32(content, block) !== this.#checksums[block]) {
+          throw damaged(this.file, block * BLOCK_BYTES);
+        }
       }
+      return bytes;
+    });
+  }
+
+  /** Runs a read or a check of the file. Its failure counts as damage. */
+  guard<T>(read: () => T): T {
+    if (this.damage !== undefined) throw this.damage;
+    try {
+      return read();
+    } catch (error) {
+      this.damage = isRaftError(error) ? error : damaged(this.file, 0);
+      this.#directory.onDamage?.(this.damage);
+      throw this.damage;
     }
-    return bytes;
   }
 
   /** The CRC-32 of a block, with its number as the seed. */
@@ -279,6 +297,8 @@ export class StateFile {
 
   /** Prefetches {@linkcode PREFETCH_BLOCKS} blocks. */
   prefetch(first: number): Promise<void> {
+    // A copy polls until the file is rebuilt.
+    if (this.damage !== undefined) return sleep(10, this.#directory);
     return this.file.prefetch(
       first * BLOCK_BYTES,
       PREFETCH_BLOCKS * BLOCK_BYTES,
@@ -306,6 +326,7 @@ export class StateFile {
 
   /** O(1): blocks that the capture has not yet read are copied on write. */
   capture(): FileCapture {
+    if (this.damage !== undefined) throw this.damage;
     const { blockCount } = this;
     const spill = this.#directory.create("snapshot");
     const saved = new Map<number, () => Uint8Array>();
@@ -373,7 +394,7 @@ function* blocksIn(
 function damaged({ path }: CacheFile, offset: number): RaftError {
   return new RaftError(
     "corrupt",
-    `Cannot read "${path}": the disk or another program has changed it. Restart the member, which rebuilds the file`,
+    `Cannot read "${path}": the disk or another program has changed it. ${CACHE_ADVICE}`,
     { file: path, offset },
   );
 }

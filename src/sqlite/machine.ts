@@ -48,6 +48,7 @@ import {
 } from "../codec/sqlite_format.ts";
 import { Lookups } from "./lookups.ts";
 import { Scratch } from "./scratch.ts";
+import { scrub } from "./scrub.ts";
 import type { SqlOutcome } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
 
@@ -82,8 +83,6 @@ export class SqliteMachine
     receipts: new Map(),
     stagedRound: 0,
   };
-  /** True while the file is between two versions. */
-  isApplying = false;
   /** Called after each applied part, and with no arguments after a restore. */
   onApplied: ((part?: Part, isAccepted?: boolean) => void) | undefined;
   /** Set when the database is open. */
@@ -93,6 +92,7 @@ export class SqliteMachine
     Promise.reject(closedError());
   readonly #directory: CacheDirectory;
   readonly #copies: readonly Copy[];
+  #isWriting = false;
   #state: StateFile | undefined;
   #staged: Staged | undefined;
   #lookups: Lookups | undefined;
@@ -112,6 +112,15 @@ export class SqliteMachine
     this.#copies = [this.reader, this.scratch];
     setInternals(this, {
       copiesBytes: true,
+      cache: {
+        scrub: (signal, onDamage) => {
+          this.#directory.onDamage = onDamage;
+          scrub(this, { clock, signal });
+        },
+        isDamaged: () => this.#state?.damage !== undefined,
+        createTwin: () =>
+          new SqliteMachine({ clock, directory: this.#directory.path }),
+      },
       sql: { access: () => this.sqlAccess },
       erasure: {
         preparePurge: (options) => this.purge(options),
@@ -122,6 +131,11 @@ export class SqliteMachine
         dropHistory: noop,
       },
     });
+  }
+
+  /** True while the file is between two versions, or waits for its rebuild. */
+  get isApplying(): boolean {
+    return this.#isWriting || this.#state?.damage !== undefined;
   }
 
   get state(): StateFile {
@@ -169,15 +183,17 @@ export class SqliteMachine
   /** Returns `null` if the statement may be slow, and so needs the reader. */
   query(statement: Statement): SqlOutcome | null {
     try {
-      if (this.#lookups === undefined) this.state.file.confirm();
-      this.#lookups ??= new Lookups(this.state.file.path);
+      const { state } = this;
+      if (this.#lookups === undefined) state.guard(state.file.confirm);
+      this.#lookups ??= new Lookups(state.file.path);
       return this.#lookups.run(statement);
     } catch (error) {
       return { error };
     }
   }
 
-  checksum(): number {
+  checksum(): number | undefined {
+    if (this.state.damage !== undefined) return undefined;
     return hashInteger(this.summary.version, this.state.checksum);
   }
 
@@ -249,25 +265,30 @@ export class SqliteMachine
     { blockCount, isImport, receipts }: NonNullable<Part["commit"]>,
   ): Promise<void> {
     const { state, summary } = this;
-    this.isApplying = true;
-    for (const read of this.#staged?.parts ?? []) {
-      this.#patch(decodeCbor(read()) as Patch[]);
-      await pause(this.#directory.clock);
+    this.#isWriting = true;
+    try {
+      for (const read of this.#staged?.parts ?? []) {
+        this.#patch(decodeCbor(state.guard(read)) as Patch[]);
+        await pause(this.#directory.clock);
+      }
+      this.#patch(patches);
+      while (state.blockCount > blockCount) {
+        state.truncate(Math.max(blockCount, state.blockCount - RUN_BLOCKS));
+        for (const copy of this.#copies) copy.invalidateFrom(state.blockCount);
+        await pause(this.#directory.clock);
+      }
+    } catch (error) {
+      // The rebuilt file will contain this round.
+      if (error !== state.damage) throw error;
     }
     this.#unstage();
-    this.#patch(patches);
-    while (state.blockCount > blockCount) {
-      state.truncate(Math.max(blockCount, state.blockCount - RUN_BLOCKS));
-      for (const copy of this.#copies) copy.invalidateFrom(state.blockCount);
-      await pause(this.#directory.clock);
-    }
     const version = ++summary.version;
     summary.wasImported ||= isImport;
     for (const [member, batch, bytes] of receipts) {
       const results = copyBytes(bytes);
       summary.receipts.set(member, { version, batch, results });
     }
-    this.isApplying = false;
+    this.#isWriting = false;
   }
 
   #patch(patches: readonly Patch[]): void {

@@ -55,7 +55,12 @@ export class Applier<R> {
 
   /** True if {@linkcode nextSlice} has entries to return. */
   get hasWork(): boolean {
-    return this.#running === null && !this.#isHeld && this.#batches.length > 0;
+    return this.isFree && this.#batches.length > 0;
+  }
+
+  /** True if neither an apply nor a snapshot is using the machine. */
+  get isFree(): boolean {
+    return this.#running === null && !this.#isHeld;
   }
 
   get isBusy(): boolean {
@@ -104,11 +109,15 @@ export class Applier<R> {
   ): readonly ApplyOutcome<R>[] | Promise<readonly ApplyOutcome<R>[]> {
     const startedAt = this.#clock.now();
     const outcomes = this.#runner.apply(entries);
-    if (isInstance(outcomes, Promise)) {
-      this.#runningCount = entries.length;
-      this.#running = outcomes.then(noop, noop);
-    } else this.#adapt(entries.length, this.#clock.now() - startedAt);
+    if (isInstance(outcomes, Promise)) this.pauseFor(outcomes, entries.length);
+    else this.#adapt(entries.length, this.#clock.now() - startedAt);
     return outcomes;
+  }
+
+  /** Treats `work` as an asynchronous apply of `count` entries. */
+  pauseFor(work: Promise<unknown>, count: number): void {
+    this.#runningCount = count;
+    this.#running = work.then(noop, noop);
   }
 
   /** Called in the turn that handles the outcomes of an asynchronous apply. */

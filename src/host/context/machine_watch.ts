@@ -67,7 +67,7 @@ export class MachineWatch {
     else if (pending !== undefined) {
       this.#ticks++;
       this.#count = this.#applier.runningCount;
-    }
+    } else this.#ticks = this.#count = 0; // A rebuild ends at the same index.
   }
 
   /** Describes a slow call. Returns `null` if there is none. */

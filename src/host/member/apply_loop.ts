@@ -12,6 +12,7 @@ import type { MemberContext } from "../context/context.ts";
 import type { ReleaseChecks } from "../defined/release_checks.ts";
 import type { Feed } from "../feed/feed.ts";
 import type { StateChecks } from "../health/state_checks.ts";
+import { Rebuilder } from "../snapshots/rebuilder.ts";
 import type { Snapshots } from "../snapshots/snapshots.ts";
 import type { Durability } from "../writes/durability.ts";
 import type { Calls } from "./calls.ts";
@@ -34,6 +35,7 @@ export interface ApplyLoopParts<R, Q, A> {
 export class ApplyLoop<R, Q, A> {
   readonly #context: MemberContext<unknown, R, Q, A>;
   readonly #parts: ApplyLoopParts<R, Q, A>;
+  readonly #rebuilder: Rebuilder | undefined;
   #readsYieldUntil = 0;
 
   constructor(
@@ -42,16 +44,20 @@ export class ApplyLoop<R, Q, A> {
   ) {
     this.#context = context;
     this.#parts = parts;
+    const { cache } = context.runner.internals;
+    this.#rebuilder = cache && new Rebuilder(context, parts.snapshots, cache);
   }
 
   get hasWork(): boolean {
     const { calls, release } = this.#parts;
     return this.#context.applier.hasWork || calls.reads.canServe ||
-      release.isDue;
+      release.isDue || this.#rebuilder?.isDue === true;
   }
 
   /** Applies one slice of committed entries, and answers reads. */
   runSlice(now: number): void {
+    const rebuilder = this.#rebuilder;
+    if (rebuilder?.isDue) this.#context.tasks.start(rebuilder.run());
     if (this.#parts.release.isDue) this.#parts.release.runSlice();
     // The machine answers no queries while an asynchronous apply is running.
     this.#serveReads(now);

@@ -162,8 +162,8 @@ export class Reads<Q, A> {
    * wait here, so that they can expire.
    */
   get canServe(): boolean {
-    const { appliedIndex, pending } = this.#context.runner;
-    if (pending !== undefined) return false;
+    const { appliedIndex, internals, pending } = this.#context.runner;
+    if (pending !== undefined || internals.cache?.isDamaged()) return false;
     if (this.#lowestParkedIndex <= appliedIndex) return true;
     for (const { index } of this.#confirmed) {
       if (index <= appliedIndex) return true;

@@ -80,6 +80,11 @@ export class Snapshots {
     });
   }
 
+  /** Aborts when the member stops. */
+  get signal(): AbortSignal {
+    return this.#stopping.signal;
+  }
+
   /** Index of the newest durable snapshot, or 0 if there is none. */
   get index(): LogIndex {
     return this.#newest.index;
@@ -354,7 +359,7 @@ export async function restoreMachine(
  * @returns The size of the snapshot's data in bytes.
  * @throws {RaftError} `corrupt` if the stored snapshot has a different index.
  */
-async function restoreStored(
+export async function restoreStored(
   runner: MemberContext["runner"],
   storage: Pick<Storage, "snapshotReader">,
   { group, index }: { readonly group: GroupId; readonly index: LogIndex },

@@ -30,12 +30,16 @@ import {
   perform,
   SCHEMA,
 } from "./sqlite_bank.ts";
+import { damageUnusedByte } from "./sqlite_damage.ts";
 
 const MAX_MEMBERS = 5;
 const CLIENT_COUNT = 6;
 const THINK_MS = 600;
 const CALL_MS = 6_000;
 const RECOVERY_MS = 120_000;
+const DAMAGE_MS = 20_000;
+/** Enough for the background check to find the last damage. */
+const SCRUB_MS = 5_000;
 const BUGS = ["corrupt", "machineFailed", "invariantBroken"];
 /** Only statements that a member has run before are forwarded, so some repeat often. */
 const MIX: readonly Kind[] = [
@@ -57,7 +61,7 @@ export class SqliteScenario implements Scenario {
   readonly #machines = new Map<Server, SqliteMachine>();
   readonly #databases = new Map<LocalHost | undefined, Database>();
   /** The checksum of each version. */
-  readonly #checksums: number[] = [];
+  readonly #checksums: (number | undefined)[] = [];
   readonly #calls: Call[] = [];
   /** The calls that have not returned, with their hosts. */
   readonly #pending = new Map<Call, LocalHost | undefined>();
@@ -97,12 +101,23 @@ export class SqliteScenario implements Scenario {
         }
       });
     }
+    const random = deployment.random.fork("damage");
+    deployment.spawnUser(async () => {
+      while (!deployment.isCalm) {
+        const machine = this.#machines.get(random.pick(servers));
+        if (machine && damageUnusedByte(machine, random)) {
+          this.reached.add("damage");
+        }
+        await deployment.sleep(random.below(DAMAGE_MS));
+      }
+    });
   }
 
   async finish(): Promise<void> {
     const { deployment } = this;
     const random = deployment.random.fork("recovery");
     deployment.spawnUser(async () => {
+      await deployment.sleep(SCRUB_MS);
       for (const server of deployment.servers) {
         for (const kind of ["once", "insert", "insert", "read"] as const) {
           while (!await this.#call(server, kind, random)) {

@@ -25,6 +25,7 @@ it("the sqlite scenario covers forwarding, rejections, multi-part writes and res
     "many parts",
     "stale base",
     "part out of order",
+    "damage",
     "restore",
     "restore between parts",
   ]);
