@@ -37,6 +37,7 @@ const WINDOWS = "tests/verify/windows/main.ts";
 
 const ECOSYSTEM = "tests/verify/package/ecosystem_test.ts";
 const INSTALL = "tests/verify/package/install_test.ts";
+const BETTER_AUTH = "tests/verify/sqlite/better_auth_test.ts";
 const DENO_COMPILE = "tests/verify/docs/deno_executables_test.ts";
 
 /** A file belongs to the first part that matches it, so each runs exactly once. */
@@ -68,7 +69,7 @@ const TEST_PARTS = [
 function testSteps(runtime: Runtime): Step[] {
   const parts = Map.groupBy(
     findTests(runtime).filter((file) =>
-      ![ECOSYSTEM, INSTALL, DENO_COMPILE].includes(file)
+      ![ECOSYSTEM, INSTALL, BETTER_AUTH, DENO_COMPILE].includes(file)
     ),
     (file) => TEST_PARTS.find(([, pattern]) => pattern.test(file))?.[0],
   );
@@ -102,6 +103,11 @@ export const STEPS: readonly Step[] = [
     name: "ecosystem",
     description: "The tutorial, Vitest and Next.js with the newest packages",
     run: () => runTests("deno", [ECOSYSTEM]),
+  },
+  {
+    name: "better-auth",
+    description: "Better Auth's newest adapter suite on SQLite, during kills",
+    run: () => runTests("deno", [BETTER_AUTH]),
   },
   {
     name: "install",
