@@ -13,6 +13,7 @@ interface KyselyQuery {
   readonly parameters: readonly unknown[];
 }
 
+const TRANSACTION = "the transaction";
 /** An adapter can reach the migrator's connection only through queries. */
 const LOCK = "-- acquire the migration lock";
 const UNLOCK = "-- release the migration lock";
@@ -39,11 +40,13 @@ export function createKyselyDialect<Dialect extends object>(
     readonly SqliteAdapter: new () => object;
     readonly SqliteDialect: new (config: never) => Dialect;
     readonly SqliteDriver: new (config: never) => object;
+    markAsAbortedTransactionErrorOrThrow(error: unknown): void;
   },
 ): Dialect {
   type Executor = { executeQuery(query: unknown): Promise<unknown> };
   const send = (sql: string) => (executor: Executor) =>
     executor.executeQuery(kysely.CompiledQuery.raw(sql));
+  const markAborted = kysely.markAsAbortedTransactionErrorOrThrow;
   class Adapter extends kysely.SqliteAdapter {
     /** Otherwise Kysely sends one query at a time, and writes share no log entry. */
     readonly supportsMultipleConnections = true;
@@ -54,7 +57,9 @@ export function createKyselyDialect<Dialect extends object>(
   class Driver extends kysely.SqliteDriver {
     readonly init = () => Promise.resolve();
     readonly acquireConnection = () =>
-      Promise.resolve(new KyselyConnection(db));
+      Promise.resolve(new KyselyConnection(db, markAborted));
+    readonly beginTransaction = (to: Executor, how: { accessMode?: string }) =>
+      send(how.accessMode === "read only" ? "begin read only" : "begin")(to);
     readonly releaseConnection = (connection: KyselyConnection) =>
       connection.release();
   }
@@ -76,11 +81,13 @@ interface NestingLevel {
 
 class KyselyConnection {
   readonly #db: Transaction;
+  readonly #markAborted: (error: unknown) => void;
   /** Innermost first. */
   readonly #levels: NestingLevel[] = [];
 
-  constructor(db: Transaction) {
+  constructor(db: Transaction, markAborted: (error: unknown) => void) {
     this.#db = db;
+    this.#markAborted = markAborted;
   }
 
   async executeQuery({ parameters, sql }: KyselyQuery) {
@@ -91,7 +98,7 @@ class KyselyConnection {
     const { changes, lastInsertRowid, rows } = await this.#target.run(
       sql,
       values,
-    );
+    ).catch((error) => this.#rethrow(error));
     if (rows.length > 0) return { rows };
     return {
       rows,
@@ -121,13 +128,28 @@ class KyselyConnection {
     return this.#levels[0]?.tx ?? this.#db;
   }
 
+  /**
+   * An error can roll the transaction back, as with `OR ROLLBACK`. Other writes
+   * must then stop waiting for it, and Kysely expects a mark on the error.
+   */
+  async #rethrow(error: unknown): Promise<never> {
+    if (!this.#levels.some(({ name }) => name === TRANSACTION)) throw error;
+    const probe = await this.#target.get("SELECT 1").catch((cause) => cause);
+    if (probe.errcode !== SQLITE.abort) throw error;
+    this.#markAborted(error);
+    await this.#rollBack(TRANSACTION);
+    throw error;
+  }
+
   /** Turns Kysely's transaction statements into calls, and ignores all others. */
   #control(sql: string): Promise<void> | undefined {
-    const [, verb = sql, name = "the transaction"] = SAVEPOINT.exec(sql) ?? [];
+    const [, verb = sql, name = TRANSACTION] = SAVEPOINT.exec(sql) ?? [];
     switch (verb) {
       case "begin":
       case "savepoint":
         return this.#begin(name);
+      case "begin read only":
+        return this.#begin(name, { readOnly: true });
       case "commit":
       case "release":
         return this.#commit(name);

@@ -208,6 +208,42 @@ describe("Kysely", () => {
     await assertValues(three.follower, [1, 1]);
   });
 
+  it("adds no log entry for a read-only transaction, and refuses its writes", async () => {
+    await using db = await openDatabase(alone());
+    await db.exec(FAMILY);
+    const readOnly = connect(db).transaction().setAccessMode("read only");
+    const { commitIndex } = db.group.status();
+    const rows = await readOnly.execute((tx) =>
+      tx.selectFrom("t").select("a").execute()
+    );
+    assertEquals(rows, [{ a: 1 }]);
+    const write = () => readOnly.execute((tx) => tx.deleteFrom("t").execute());
+    await assertRejects(write, SqlError);
+    assertEquals(db.group.status().commitIndex, commitIndex);
+    await connect(db).transaction().setAccessMode("read write")
+      .execute((tx) => tx.insertInto("t").values({ a: 1 }).execute());
+    await assertValues(db, [1, 1]);
+  });
+
+  it("ends a transaction that SQLite has rolled back, but no other", async () => {
+    await using db = await openDatabase(alone());
+    await db.exec("CREATE TABLE t (a UNIQUE)");
+    const outer = await connect(db).startTransaction().execute();
+    const tx = await outer.savepoint("inner").execute();
+    const add = (a: number) => tx.insertInto("t").values({ a });
+    await add(1).execute();
+    await assertRejects(() => add(1).execute(), SqlError, "UNIQUE");
+    await add(2).execute();
+    await assertRejects(
+      () => add(2).orRollback().execute(),
+      SqlError,
+      "UNIQUE",
+    );
+    await db.run("INSERT INTO t VALUES (3)");
+    await assertRejects(() => add(4).execute(), kysely.AbortedTransactionError);
+    await assertValues(db, [3]);
+  });
+
   it("rebuilds a parent table only in a transaction that can start over", async () => {
     await using db = await openDatabase(alone());
     await db.exec(FAMILY);
