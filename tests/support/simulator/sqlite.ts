@@ -9,6 +9,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import { isRaftError } from "../../../src/contracts/errors.ts";
+import { scaleToElections } from "../../../src/host/access.ts";
 import type { LocalHost } from "../../../src/host/local_host.ts";
 import { createDatabase } from "../../../src/sqlite/database.ts";
 import { SqliteMachine } from "../../../src/sqlite/machine.ts";
@@ -16,21 +17,25 @@ import { type Database, SqlError } from "../../../src/sqlite/mod.ts";
 import type { SimRandom } from "../../../src/simulator/base/prng.ts";
 import { fail } from "../../../src/simulator/base/violation.ts";
 import type { SimOptions } from "../../../src/simulator/options/options.ts";
-import { inlineWorkers } from "../sqlite_worker.ts";
 import { Deployment, type Server } from "./scenarios/deployment.ts";
 import type { Scenario } from "./scenarios/scenario.ts";
 import type { SimParts } from "../../../src/simulator/world/context.ts";
 import {
   BALANCES,
+  BROKEN_SEAL,
   type Call,
   checkHistory,
+  checkMigrations,
+  ENTRIES,
   type Entry,
   type Kind,
   KINDS,
+  LOOKUP,
   perform,
   SCHEMA,
 } from "./sqlite_bank.ts";
 import { damageUnusedByte } from "./sqlite_damage.ts";
+import { SimThreads } from "./sqlite_threads.ts";
 
 const MAX_MEMBERS = 5;
 const CLIENT_COUNT = 6;
@@ -41,7 +46,9 @@ const DAMAGE_MS = 20_000;
 /** Enough for the background check to find the last damage. */
 const SCRUB_MS = 5_000;
 const BUGS = ["corrupt", "machineFailed", "invariantBroken"];
-/** Only statements that a member has run before are forwarded, so some repeat often. */
+const SLOW_CALLBACKS_MS = [300, 3_000];
+const CALLBACKS_MS = [0, 0, 0, 0, 0, 20, 20, 20, 300, ...SLOW_CALLBACKS_MS];
+/** Plain writes repeat, so that the leader often gets several at once. */
 const MIX: readonly Kind[] = [
   ...KINDS,
   "batch",
@@ -58,6 +65,7 @@ export class SqliteScenario implements Scenario {
   readonly reached: Set<string> = new Set();
   readonly #directory = mkdtempSync(join(tmpdir(), "balsa-sim-"));
   readonly #settings;
+  readonly #threads: SimThreads;
   readonly #machines = new Map<Server, SqliteMachine>();
   readonly #databases = new Map<LocalHost | undefined, Database>();
   /** The checksum of each version. */
@@ -66,6 +74,7 @@ export class SqliteScenario implements Scenario {
   /** The calls that have not returned, with their hosts. */
   readonly #pending = new Map<Call, LocalHost | undefined>();
   #floor = 0;
+  #migrationCount = 0;
   #hasSchema = false;
 
   constructor(options: SimOptions, parts: SimParts) {
@@ -77,13 +86,14 @@ export class SqliteScenario implements Scenario {
     );
     const random = deployment.random.fork("sqlite");
     this.#settings = {
-      turnMs: random.pick([0, 200]),
+      turnMs: random.pick([0, 1_000, 1_000]),
       partBytes: random.pick([1, 500, 1 << 20]),
       snapshots: {
         entries: random.pick([3, 10, 50]),
         trailing: random.pick([0, 5]),
       },
     };
+    this.#threads = new SimThreads(deployment, this.reached);
     deployment.afterEvent = (server) => this.#compare(server);
   }
 
@@ -127,6 +137,15 @@ export class SqliteScenario implements Scenario {
       }
     });
     await deployment.runUntil("progress", RECOVERY_MS, () => this.#obstacle());
+    // Without turns, nothing protects a slow callback.
+    if (this.#settings.turnMs > 0) {
+      deployment.spawnUser(() => this.#checkSlowCallback(random));
+      await deployment.runUntil(
+        "progress",
+        RECOVERY_MS,
+        () => this.#obstacle(),
+      );
+    }
     let first: Uint8Array | undefined;
     for (const [{ number }, machine] of this.#machines) {
       const content = readFileSync(machine.state.file.path);
@@ -141,9 +160,10 @@ export class SqliteScenario implements Scenario {
       if (verdict !== "ok") {
         fail("invariant", `The file is damaged: ${verdict}`);
       }
-      const ledger = file.prepare("SELECT * FROM ledger ORDER BY position")
-        .all();
+      const ledger = file.prepare(`${ENTRIES} ORDER BY position`).all();
       checkHistory(this.#calls, ledger as unknown as Entry[]);
+      const migrated = file.prepare("SELECT * FROM migrated").all();
+      checkMigrations(migrated.map((row) => row.number), this.#migrationCount);
     }
   }
 
@@ -151,6 +171,40 @@ export class SqliteScenario implements Scenario {
     for (const server of this.deployment.servers) server.process.kill();
     for (const machine of this.#machines.values()) machine.close();
     rmSync(this.#directory, { recursive: true });
+  }
+
+  /** Runs a slow transaction while clients write through all members. */
+  async #checkSlowCallback(random: SimRandom): Promise<void> {
+    const { deployment } = this;
+    const { servers } = deployment;
+    const owner = random.pick(servers);
+    const group = this.#databases.get(owner.host)?.group;
+    const before = group?.status();
+    let isRunning = true;
+    for (const server of servers) {
+      const random = deployment.random.fork("rival");
+      deployment.spawnUser(async () => {
+        while (isRunning) {
+          const kind = random.pick(["insert", "transaction"] as const);
+          await this.#call(server, kind, random, 0);
+          await deployment.sleep(random.below(THINK_MS));
+        }
+      });
+    }
+    await deployment.sleep(random.below(THINK_MS));
+    const callbackMs = random.pick(SLOW_CALLBACKS_MS);
+    const at = this.#calls.length;
+    await this.#call(owner, "transaction", random, callbackMs);
+    isRunning = false;
+    // A new leader knows nothing of the turn.
+    if (group?.status().term !== before?.term) return;
+    const call = this.#calls[at];
+    if (call?.runCount !== 1 || call.outcome !== "ok") {
+      const what = `A callback of ${callbackMs} ms on member ${owner.number}`;
+      fail("progress", `${what} must run once: ${JSON.stringify(call)}`);
+    }
+    const role = before?.leader === owner.number ? "leader" : "follower";
+    this.reached.add(`callback of ${callbackMs} ms once on a ${role}`);
   }
 
   async #run(server: Server, host: LocalHost): Promise<void> {
@@ -164,7 +218,7 @@ export class SqliteScenario implements Scenario {
     const machine = new SqliteMachine({
       clock,
       directory,
-      startWorker: inlineWorkers(clock),
+      startWorker: this.#threads.of(server),
     });
     this.#machines.set(server, machine);
     const group = await host.startGroup({
@@ -177,6 +231,7 @@ export class SqliteScenario implements Scenario {
     });
     const db = createDatabase(group, machine, {
       ...settings,
+      turnMs: scaleToElections(settings.turnMs, group),
       clock,
       timeoutMs: CALL_MS,
     });
@@ -184,7 +239,7 @@ export class SqliteScenario implements Scenario {
     this.#databases.set(host, db);
     while (!this.#hasSchema) {
       try {
-        await db.migrate([SCHEMA]);
+        await db.migrate([SCHEMA], { timeoutMs: CALL_MS });
         this.#hasSchema = true;
       } catch (error) {
         if (!isRaftError(error)) throw error;
@@ -195,6 +250,12 @@ export class SqliteScenario implements Scenario {
 
   #watch(machine: SqliteMachine): void {
     const { onApplied } = machine;
+    const query = machine.query.bind(machine);
+    machine.query = (statement) => {
+      const outcome = query(statement);
+      if (outcome && statement[0] === LOOKUP) this.reached.add("no thread");
+      return outcome;
+    };
     machine.onApplied = (part, isAccepted) => {
       const { reached } = this;
       if (part === undefined) {
@@ -226,6 +287,12 @@ export class SqliteScenario implements Scenario {
     }
     const { version } = machine.summary;
     const checksum = machine.checksum();
+    if (
+      this.#checksums[version] === undefined &&
+      readFileSync(machine.state.file.path).includes(BROKEN_SEAL)
+    ) {
+      fail("stateMachineSafety", `Damage has spread to version ${version}`);
+    }
     if ((this.#checksums[version] ??= checksum) === checksum) return;
     fail(
       "stateMachineSafety",
@@ -248,35 +315,42 @@ export class SqliteScenario implements Scenario {
     return this.deployment.busy("a call still fails");
   }
 
-  /** Returns true if the call has succeeded. */
-  async #call(server: Server, kind: Kind, random: SimRandom): Promise<boolean> {
+  /**
+   * Returns true if the call has succeeded.
+   *
+   * @param callbackMs Makes a call that is patient, and never overdraws.
+   */
+  async #call(
+    server: Server,
+    kind: Kind,
+    random: SimRandom,
+    callbackMs?: number,
+  ): Promise<boolean> {
     const { host, process } = server;
     const db = this.#databases.get(host);
     if (db === undefined || !this.#hasSchema) return false;
-    const [from = 0, to = 0] = random.shuffle([...BALANCES.keys()]);
-    const id = this.#calls.length + 1;
-    const amount = random.between(1, 80);
-    const call: Call = {
-      id,
+    const isPatient = callbackMs !== undefined;
+    const call = this.#addCall(
       kind,
-      from,
-      to,
-      amount,
-      floor: this.#floor,
-      outcome: "unknown",
-    };
-    this.#calls.push(call);
+      isPatient ? 0 : random.between(1, 80),
+      random,
+    );
     this.#pending.set(call, host);
     const sleep = (ms: number) => process.outside(this.deployment.sleep(ms));
     const shortMs = random.between(1, random.pick([20, 300]));
-    const timeoutMs = random.chance(0.1) ? shortMs : CALL_MS;
+    const limitMs = isPatient ? RECOVERY_MS : CALL_MS;
+    const haste = isPatient ? 0 : 0.1;
+    const timeoutMs = random.chance(haste) ? shortMs : limitMs;
     const controller = new AbortController();
     const { signal } = controller;
-    if (random.chance(0.1)) void sleep(shortMs).then(() => controller.abort());
-    const slowMs = random.pick([0, 0, 0, 10, 10, 300]);
-    const think = () => slowMs > 0 ? sleep(slowMs) : Promise.resolve();
+    if (random.chance(haste)) {
+      void sleep(shortMs).then(() => controller.abort());
+    }
+    // A callback thinks twice.
+    const thinkMs = (callbackMs ?? random.pick(CALLBACKS_MS)) / 2;
+    const think = () => thinkMs > 0 ? sleep(thinkMs) : Promise.resolve();
     // An outcome also counts if it comes after the client has moved on.
-    await server.call(CALL_MS, async () => {
+    await server.call(limitMs, async () => {
       try {
         call.result = await perform(
           db,
@@ -286,7 +360,15 @@ export class SqliteScenario implements Scenario {
         ) as Call["result"];
         call.outcome = "ok";
         this.#floor = Math.max(this.#floor, call.result?.position ?? 0);
+        if (kind === "migrate") {
+          this.#migrationCount = Math.max(
+            this.#migrationCount,
+            call.migrationCount,
+          );
+        }
       } catch (error) {
+        // Closing the files of a crashed process fails the jobs that it had.
+        if (process.isOver) return;
         if (isRaftError(error) && !BUGS.includes(error.code)) {
           if (error.outcome === "notAppended") call.outcome = "notAppended";
           this.reached.add(`${error.code} ${call.outcome}`);
@@ -306,5 +388,22 @@ export class SqliteScenario implements Scenario {
       this.counts[call.outcome]++;
     }
     return call.outcome === "ok";
+  }
+
+  #addCall(kind: Kind, amount: number, random: SimRandom): Call {
+    const [from = 0, to = 0] = random.shuffle([...BALANCES.keys()]);
+    const call: Call = {
+      id: this.#calls.length + 1,
+      kind,
+      from,
+      to,
+      amount,
+      floor: this.#floor,
+      migrationCount: this.#migrationCount + random.between(1, 2),
+      runCount: 0,
+      outcome: "unknown",
+    };
+    this.#calls.push(call);
+    return call;
   }
 }

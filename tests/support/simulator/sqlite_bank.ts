@@ -5,22 +5,41 @@
  *
  * @module
  */
-import type { Database } from "../../../src/sqlite/mod.ts";
+import type { Database, Transaction } from "../../../src/sqlite/mod.ts";
 import { fail } from "../../../src/simulator/base/violation.ts";
 
 export const BALANCES: readonly number[] = [100, 100, 100, 100];
 
+/** Every row of the ledger has a seal, which no call reads. */
+export const SEAL = "sealed";
+export const BROKEN_SEAL = "se#led";
+
+// The trigger removes the real time, which would make runs differ.
 export const SCHEMA = `
+  CREATE TRIGGER timeless AFTER INSERT ON balsa_migrations BEGIN
+    UPDATE balsa_migrations SET applied_at = '2000-01-01 00:00:00';
+  END;
+  CREATE TABLE migrated (number);
   CREATE TABLE accounts (id INTEGER PRIMARY KEY, balance CHECK (balance >= 0));
-  CREATE TABLE ledger (position INTEGER PRIMARY KEY, id, balances);
+  CREATE TABLE ledger (
+    position INTEGER PRIMARY KEY, id, balances, seal DEFAULT '${SEAL}'
+  );
   CREATE TABLE ballast (id INTEGER PRIMARY KEY, content);
   CREATE VIEW bank AS
     SELECT group_concat(balance ORDER BY id) AS balances FROM accounts;
   INSERT INTO accounts VALUES ${BALANCES.map((sum, id) => `(${id}, ${sum})`)};
-  INSERT INTO ledger SELECT 0, 0, balances FROM bank;`;
+  INSERT INTO ledger SELECT 0, 0, balances, '${SEAL}' FROM bank;`;
 
-const APPEND =
-  "INSERT INTO ledger (id, balances) SELECT ?, balances FROM bank RETURNING *";
+/** It copies the seals, so it would spread damage from blocks that it only reads. */
+const migration = (number: number) => `
+  DROP TABLE IF EXISTS archive;
+  CREATE TABLE archive AS SELECT seal FROM ledger;
+  INSERT INTO migrated VALUES (${number});`;
+
+export const ENTRIES = "SELECT position, id, balances FROM ledger";
+export const LOOKUP = `${ENTRIES} WHERE position = ?`;
+const APPEND = `INSERT INTO ledger (id, balances) SELECT ?, balances FROM bank
+  RETURNING position, id, balances`;
 const ADD = "UPDATE accounts SET balance = balance + ? WHERE id = ?";
 const LATEST =
   "SELECT position, id, bank.balances FROM ledger, bank ORDER BY 1 DESC LIMIT 1";
@@ -41,8 +60,14 @@ export interface Call {
   readonly amount: number;
   /** The highest position that any call had returned before this one began. */
   readonly floor: number;
+  /** How many migrations after the schema a call of `migrate` asks for. */
+  readonly migrationCount: number;
+  /** How often the callback of a transfer has started. */
+  runCount: number;
   outcome: "ok" | "overdrawn" | "notAppended" | "unknown";
   result?: Entry | undefined;
+  /** All rows of a range read, whose `result` is the last one. */
+  rows?: Entry[];
   /** The id of the newest call when this one returned. */
   newestId?: number;
 }
@@ -54,17 +79,22 @@ const WRITES = [...TRANSFERS, "insert", "grow", "shrink", "index"] as const;
 export const KINDS = [
   ...WRITES,
   "read",
+  "lookup",
+  "range",
   "readInTransaction",
+  "readOnly",
+  "migrate",
   "vacuum",
 ] as const;
 
 /** Makes a call, and returns the entry that it has written or read. */
 export async function perform(
   db: Database,
-  { amount, from, id, kind, to }: Call,
+  call: Call,
   wait: { timeoutMs: number; signal: AbortSignal },
   think: () => Promise<void>,
 ): Promise<unknown> {
+  const { amount, floor, from, id, kind, to } = call;
   const batch = async (...statements: [string, (number | string)[]][]) =>
     (await db.batch([...statements, [APPEND, [id]]], wait)).at(-1)?.rows[0];
   switch (kind) {
@@ -74,6 +104,7 @@ export async function perform(
     case "transaction":
     case "once":
       return await db.transaction(async (tx) => {
+        call.runCount++;
         const rows = await tx.all("SELECT balance FROM accounts ORDER BY id");
         for (const [account, sum] of [[to, amount], [from, -amount]] as const) {
           const balance = Number(rows[account]?.balance) + sum;
@@ -103,10 +134,52 @@ export async function perform(
       ]);
     case "read":
       return await db.get(LATEST, [], wait);
+    case "lookup":
+      return await db.get(LOOKUP, [floor], wait);
+    case "range":
+      call.rows = await db.all(`${ENTRIES} WHERE position >= ?`, [floor], wait);
+      return call.rows.at(-1);
     case "readInTransaction":
       return await db.transaction((tx) => tx.get(LATEST), wait);
+    case "readOnly":
+      return await db.transaction((tx) => readInPieces(tx, think), {
+        ...wait,
+        readOnly: true,
+      });
+    case "migrate":
+      return await db.migrate(migrationsFor(call), wait);
     case "vacuum":
       return await db.vacuum(wait);
+  }
+}
+
+/** The pieces form an entry of the ledger only if all come from one version. */
+async function readInPieces(
+  tx: Transaction,
+  think: () => Promise<void>,
+): Promise<unknown> {
+  const position = (await tx.get(LATEST))?.position;
+  await think();
+  const balances = (await tx.get("SELECT balances FROM bank"))?.balances;
+  await think();
+  return { position, id: (await tx.get(LATEST))?.id, balances };
+}
+
+function migrationsFor({ migrationCount: length }: Call): string[] {
+  return [SCHEMA, ...Array.from({ length }, (_, at) => migration(at + 1))];
+}
+
+/** @throws {Violation} If a migration is lost, or has run twice. */
+export function checkMigrations(
+  numbers: readonly unknown[],
+  acknowledgedCount: number,
+): void {
+  const about = `The migrations [${numbers}] have run`;
+  if (numbers.some((number, at) => number !== at + 1)) {
+    fail("exactlyOnce", about);
+  }
+  if (numbers.length < acknowledgedCount) {
+    fail("acknowledgedDurable", `${about}, expected ${acknowledgedCount}`);
   }
 }
 
@@ -141,11 +214,11 @@ export function checkHistory(
     }
   }
   for (const call of calls) {
-    const { floor, id, kind, outcome, result } = call;
+    const { floor, id, kind, outcome, result, rows } = call;
     if (outcome === "overdrawn" && !couldOverdraw(call, ledger)) {
       fail("linearizability", `The balance always covered ${show(call)}`);
     }
-    if (outcome !== "ok" || kind === "vacuum") continue;
+    if (outcome !== "ok" || kind === "vacuum" || kind === "migrate") continue;
     const entry = WRITES.some((one) => one === kind)
       ? ledger.find((one) => one.id === id)
       : result && ledger[result.position];
@@ -155,6 +228,9 @@ export function checkHistory(
     }
     if (entry.position < floor) {
       fail("linearizability", `${about}: it is stale`);
+    }
+    if (rows && show(rows) !== show(ledger.slice(floor, entry.position + 1))) {
+      fail("linearizability", `${about}: its range differs`);
     }
   }
 }

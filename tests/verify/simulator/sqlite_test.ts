@@ -13,7 +13,7 @@ it("the scenario sqlite is deterministic", async () => {
   }
 });
 
-it("the sqlite scenario covers forwarding, rejections, multi-part writes and restores", async () => {
+it("the sqlite scenario covers forwarding, rejections, multi-part writes, restores and faults of threads", async () => {
   const missing = new Set([
     ...KINDS.map((kind) => `${kind} ok`),
     "batch overdrawn",
@@ -28,6 +28,18 @@ it("the sqlite scenario covers forwarding, rejections, multi-part writes and res
     "damage",
     "restore",
     "restore between parts",
+    "no thread",
+    ...["read", "write"].flatMap((mode) => [
+      `slow ${mode} job`,
+      `endless ${mode} job stopped`,
+      `${mode} thread dies`,
+    ]),
+    ...["write", "writeForwarded", "run", "migrate", "vacuum"]
+      .map((job) => `damage found after ${job}`),
+    ...[300, 3_000].flatMap((ms) => [
+      `callback of ${ms} ms once on a leader`,
+      `callback of ${ms} ms once on a follower`,
+    ]),
   ]);
   for (let seed = 1; seed <= 40 && missing.size > 0; seed++) {
     let scenario: SqliteScenario | undefined;
