@@ -166,6 +166,7 @@ export class Copy {
 
   async #refresh(): Promise<void> {
     const { source } = this;
+    if (this.#thread?.hasEnded) this.discard();
     while (source.isApplying || !this.#isCurrent) {
       // A writer holds an exclusive lock, so it would keep its cached pages.
       if (this.#isConnected && (this.#mode === "write" || this.hasOldSchema)) {

@@ -5,6 +5,7 @@
  * @module
  */
 import { Worker } from "node:worker_threads";
+import { messageOf, RaftError } from "../contracts/errors.ts";
 import type { Engine, EngineOptions, Job } from "./engine.ts";
 import { closedError } from "./files.ts";
 import { fromPlain, type PlainOutcome } from "./sql_error.ts";
@@ -14,7 +15,7 @@ import { SOURCE } from "./thread_source.ts";
 export interface EngineWorker {
   postMessage(job: Job): void;
   on(event: "message", listener: (outcome: PlainOutcome) => void): unknown;
-  on(event: "error", listener: (error: unknown) => void): unknown;
+  on(event: "error" | "exit", listener: (cause: unknown) => void): unknown;
   terminate(): unknown;
 }
 
@@ -33,7 +34,16 @@ export class Thread {
   constructor(worker: EngineWorker) {
     this.#worker = worker;
     worker.on("message", (reply) => this.#waiting.shift()?.(reply));
-    worker.on("error", (error) => this.stop(error));
+    const die = (cause: unknown) => {
+      const message = `A thread of the database has died: ${messageOf(cause)}`;
+      this.stop(new RaftError("storageFailed", message, { cause }));
+    };
+    worker.on("error", die);
+    worker.on("exit", (code) => die(`exit code ${code}`));
+  }
+
+  get hasEnded(): boolean {
+    return this.#ended !== undefined;
   }
 
   async call<Method extends keyof Engine>(

@@ -1,0 +1,31 @@
+/** What callers see when a worker thread ends, or cannot load its `setup`. */
+import { assertEquals, assertRejects } from "@std/assert";
+import { it } from "node:test";
+import { RaftError } from "@balsa/raft";
+import { type Database, openDatabase } from "@balsa/raft/sqlite";
+import { moduleWith } from "../../../support/sqlite_setup.ts";
+import { alone } from "../members.ts";
+
+const CALLS: readonly ((db: Database, sql: string) => Promise<unknown>)[] = [
+  (db, sql) => db.all(sql),
+  (db, sql) => db.run(sql),
+  (db, sql) => db.transaction((tx) => tx.all(sql), { readOnly: true }),
+];
+
+it("a thread that dies fails one call, and the next call gets a new thread", async () => {
+  // A function cannot be cloned, so the thread dies when it reports that error.
+  const setup = moduleWith(`import process from "node:process";
+    export default (sql) => {
+      sql.function("crash", () => { throw () => {}; });
+      sql.function("quit", () => process.exit(1));
+    }`);
+  await using db = await openDatabase(alone({ setup }));
+  await db.exec("CREATE TABLE t (a)");
+  for (const sql of ["SELECT crash()", "SELECT quit()"]) {
+    for (const call of CALLS) {
+      const error = await assertRejects(() => call(db, sql), RaftError);
+      assertEquals(error.code, "storageFailed");
+      await call(db, "SELECT count(*) FROM t");
+    }
+  }
+});
