@@ -14,6 +14,7 @@ import {
   watchFolders,
 } from "../../storage/node/file_guard.ts";
 import { BLOCK_BYTES } from "../codec/sqlite_blocks.ts";
+import { messageOf } from "../contracts/errors.ts";
 import type { SqlOutput } from "../contracts/sql_access.ts";
 import { viewOf } from "../util/bytes.ts";
 import type { Rules } from "./authorizer.ts";
@@ -80,7 +81,12 @@ export class Engine {
     options: EngineOptions,
     now: () => number,
   ): Promise<Engine> {
-    const setup = options.setup && (await import(options.setup)).default;
+    const module = options.setup &&
+      await import(options.setup).catch((error) => {
+        // Bun's error for a missing or malformed module cannot be cloned.
+        throw Error.isError(error) ? error : new Error(messageOf(error));
+      });
+    const setup = module?.default;
     if (options.setup === undefined || typeof setup === "function") {
       return new Engine({ ...options, setup }, now);
     }

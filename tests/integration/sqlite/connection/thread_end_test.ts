@@ -29,3 +29,9 @@ it("a thread that dies fails one call, and the next call gets a new thread", asy
     }
   }
 });
+
+it("the error for a missing setup module names the file", async () => {
+  const setup = new URL("./missing.mjs", moduleWith(""));
+  const open = () => openDatabase(alone({ setup }));
+  await assertRejects(open, TypeError, "missing.mjs");
+});
