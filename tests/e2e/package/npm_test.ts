@@ -9,6 +9,7 @@ import {
 } from "node:fs";
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
+import process from "node:process";
 import { before, describe, it } from "node:test";
 import { gzipSync } from "node:zlib";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
@@ -212,6 +213,62 @@ describe("A project with development tools", () => {
 
   it("reloads a member under Vite with the line that the error names", async () => {
     runIn(folder, "node", "under_vite.js", await freeAddress());
+  });
+});
+
+describe("A program with SQLite's threads runs and exits by itself", () => {
+  const app = (file: string) => join(project, "app", file);
+
+  before(() => {
+    cpSync("tests/support/e2e/sqlite/app", app("."), { recursive: true });
+  });
+
+  /** Runs a command in an empty folder, which is also its data directory. */
+  async function assertRuns(
+    setup: "file" | "data",
+    command: string,
+    ...args: string[]
+  ): Promise<void> {
+    args.push(await freeAddress(), ".", setup);
+    assertEquals(runIn(temporaryDirectory(), command, ...args), "42\n");
+  }
+
+  it("on Node", () => assertRuns("file", "node", app("main.mjs")));
+
+  it("on Bun", () => assertRuns("file", findBun(), app("main.mjs")));
+
+  it("on Deno, with the documented permissions", () => {
+    const page = readFileSync("docs/deployment/production.md", "utf8");
+    const command = present(
+      /^deno run --no-prompt.*?main\.ts/ms.exec(page)?.[0],
+    );
+    const flags = command.replaceAll("DIR", ".").match(/--\S+/g) ?? [];
+    return assertRuns(
+      "data",
+      process.execPath,
+      "run",
+      ...flags,
+      app("main.mjs"),
+    );
+  });
+
+  it("as a minified bundle, without another file", () => {
+    const bundle = join(temporaryDirectory(), "bundle.mjs");
+    const flags = ["--bundle", "--minify", "--platform=node", "--format=esm"];
+    run(
+      "node_modules/.bin/esbuild",
+      ...flags,
+      `--outfile=${bundle}`,
+      app("main.mjs"),
+    );
+    return assertRuns("data", "node", bundle);
+  });
+
+  it("as a Bun executable, which embeds a second entry point", () => {
+    const executable = join(temporaryDirectory(), "app");
+    const entries = [app("main.mjs"), app("functions.mjs")];
+    run(findBun(), "build", "--compile", ...entries, "--outfile", executable);
+    return assertRuns("file", executable);
   });
 });
 

@@ -1,4 +1,3 @@
 /** The module that `main.mjs` passes as `setup`. */
-export default function (sql) {
-  sql.function("twice", (value) => 2 * Number(value));
-}
+const setup = (sql) => sql.function("twice", (value) => 2 * Number(value));
+export default setup;

@@ -6,7 +6,8 @@ import process from "node:process";
 import { openDatabase } from "@balsa/raft/sqlite";
 
 const [address, directory, kind] = process.argv.slice(2);
-const source = 'export default (sql) => sql.function("twice", (n) => 2 * Number(n))';
+const source =
+  'export default (sql) => sql.function("twice", (n) => 2 * Number(n))';
 const db = await openDatabase({
   address,
   members: [address],
