@@ -151,8 +151,12 @@ export class Copy {
 
   /** Returns false if a block differs from the state although it is not stale. */
   protected isIntact(first: number, count: number): boolean {
-    const { state } = this.source;
-    const end = Math.min(first + count, this.#copiedCount);
+    const { state, summary } = this.source;
+    // A restore resets the count, but a round on the same version still commits.
+    const known = this.version === summary.version
+      ? state.blockCount
+      : this.#copiedCount;
+    const end = Math.min(first + count, known);
     for (let block = first; block < end; block++) {
       if (this.#stale.has(block)) continue;
       const content = this.file.read(block * BLOCK_BYTES, BLOCK_BYTES);

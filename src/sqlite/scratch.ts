@@ -106,7 +106,9 @@ export class Scratch extends Copy {
       ? touched.size > 0 ? [0, oldCount - 1, ...touched] : []
       : Array.from({ length: oldCount }, (_, block) => block);
     for (const [at, block] of blocks.entries()) {
-      if (block >= 0 && !this.isIntact(block, 1)) return true;
+      if (block >= 0 && block < oldCount && !this.isIntact(block, 1)) {
+        return true;
+      }
       if ((at + 1) % RUN_BLOCKS === 0) await this.pause();
     }
     return false;

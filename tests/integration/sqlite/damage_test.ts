@@ -192,6 +192,24 @@ describe("A damaged state file", () => {
     assertEquals(member.db.group.status().commitIndex, commitIndex);
   });
 
+  test("does not hide damage to the scratch copy from an open round", async () => {
+    await using all = await open(1);
+    const member = present(all[0]);
+    const rows = await member.db.all("SELECT * FROM cold");
+    const cache = join(member.file, "..");
+    const name = fs.readdirSync(cache).find((it) => /^scratch.*db$/.test(it));
+    const scratch = join(cache, present(name));
+    let runCount = 0;
+    await member.db.transaction(async (tx) => {
+      await tx.run("INSERT INTO t VALUES (1)");
+      if (++runCount > 1) return;
+      // Every round proposes the last block.
+      flip(scratch, fs.statSync(scratch).size - 1);
+      await member.survive((path) => flip(path, BLOCK_BYTES));
+    });
+    assertEquals(await member.db.all("SELECT * FROM cold"), rows);
+  });
+
   test("fails one snapshot, and the next one is whole", async () => {
     await using all = await open(1);
     const member = present(all[0]);
