@@ -40,7 +40,7 @@ export interface CopyOptions extends Omit<EngineOptions, "mode" | "path"> {
   readonly startWorker?: StartWorker | undefined;
 }
 
-export class Copy {
+export class FileCopy {
   /** The version of the state while the copy is in use, unless it is discarded. */
   version: number | undefined;
   /** Makes the next refresh drop the statements that were prepared before. */

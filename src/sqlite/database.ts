@@ -14,10 +14,9 @@ import { sleep } from "../util/timers.ts";
 import type { RawResult } from "./connection.ts";
 import type { SqliteGroup } from "./coordinator.ts";
 import type { SqliteMachine } from "./machine.ts";
-import { migrate } from "./migrations.ts";
-import { createSqlAccess } from "./operator.ts";
-import { Reader } from "./reader.ts";
+import { SqlReader } from "./reader.ts";
 import { Scope } from "./scope.ts";
+import { createSqlAccess, migrate } from "./scripts.ts";
 import { SqlError, withCallerStack } from "./sql_error.ts";
 import {
   type Extent,
@@ -62,7 +61,7 @@ export function createDatabase(
   machine: SqliteMachine,
   settings: WriterSettings,
 ): Database & { importOnce(path: string, wait: WaitOptions): Promise<void> } {
-  const reader = new Reader(group, machine.reader, settings);
+  const reader = new SqlReader(group, machine.reader, settings);
   const writer = new Writer(group, machine, settings);
   const context = { ...settings, group, machine, reader, writer };
   machine.sqlAccess = createSqlAccess(context);

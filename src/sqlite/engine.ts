@@ -26,7 +26,7 @@ import {
 } from "./connection.ts";
 import { CACHE_ADVICE, readAt } from "./files.ts";
 import { importFile, vacuum } from "./maintenance.ts";
-import { applyNext, type Migrations } from "./migrations.ts";
+import { applyNext, type MigrationList } from "./migrations.ts";
 import { runScript } from "./operator.ts";
 import { type PlainOutcome, SqlError, SQLITE, toPlain } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
@@ -191,7 +191,7 @@ export class Engine {
     }
   }
 
-  migrate(migrations: Migrations, rules: { foreignKeys: boolean }): number {
+  migrate(migrations: MigrationList, rules: { foreignKeys: boolean }): number {
     return applyNext(this.#connection, migrations, rules);
   }
 

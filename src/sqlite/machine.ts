@@ -29,7 +29,7 @@ import type {
 import { copyBytes, viewOf } from "../util/bytes.ts";
 import type { Clock } from "../util/clock.ts";
 import { noop } from "../util/tasks.ts";
-import { Copy, type CopyOptions } from "./copy.ts";
+import { type CopyOptions, FileCopy } from "./copy.ts";
 import {
   CacheDirectory,
   type CacheFile,
@@ -75,7 +75,7 @@ export class SqliteMachine
     DiskMachine,
     MachineHooks<Part, never> {
   readonly command: Schema<Part> = PART;
-  readonly reader: Copy;
+  readonly reader: FileCopy;
   readonly scratch: Scratch;
   summary: Summary = {
     version: 0,
@@ -91,7 +91,7 @@ export class SqliteMachine
   purge: (options: PurgeWait) => Promise<void> = () =>
     Promise.reject(closedError());
   readonly #directory: CacheDirectory;
-  readonly #copies: readonly Copy[];
+  readonly #copies: readonly FileCopy[];
   #isWriting = false;
   #state: StateFile | undefined;
   #staged: Staged | undefined;
@@ -107,7 +107,7 @@ export class SqliteMachine
       join(directory, "sqlite-cache"),
       clock,
     );
-    this.reader = new Copy(this, this.#directory, "read", options);
+    this.reader = new FileCopy(this, this.#directory, "read", options);
     this.scratch = new Scratch(this, this.#directory, "write", options);
     this.#copies = [this.reader, this.scratch];
     setInternals(this, {

@@ -8,7 +8,6 @@
  */
 import { findControl } from "../codec/sql_text.ts";
 import { messageOf } from "../contracts/errors.ts";
-import { describeFound } from "../util/describe_value.ts";
 import { isObject } from "../util/is_object.ts";
 import type { Connection } from "./connection.ts";
 import { findDefects } from "./defects.ts";
@@ -22,10 +21,9 @@ import {
   split,
   type Statement,
 } from "./statements.ts";
-import type { DrizzleMigration, ExecOptions, SqlValue } from "./types.ts";
-import type { Context } from "./writer.ts";
+import type { DrizzleMigration, SqlValue } from "./types.ts";
 
-export type Migrations = readonly string[] | readonly DrizzleMigration[];
+export type MigrationList = readonly string[] | readonly DrizzleMigration[];
 
 /** A list of migrations, and the table that records the applied ones. */
 interface History {
@@ -41,35 +39,7 @@ interface History {
 /** Scripts that may need to commit along the way, which costs a scan for orphans. */
 const MAY_COMMIT = /foreign_keys|\bdrop\b|\bvacuum\b/i;
 
-/** See `migrate` of `Database`. */
-export async function migrate(
-  { reader, writer }: Context,
-  migrations: Migrations,
-  { foreignKeys = true, ...wait }: ExecOptions,
-): Promise<void> {
-  if (!Array.isArray(migrations)) {
-    throw new TypeError(
-      `Cannot migrate: found ${describeFound(migrations)}, expected an array`,
-    );
-  }
-  const history = toHistory(migrations);
-  const keys = await reader.read([selectKeys(history), [], {}], wait).then(
-    ([, rows]) => rows.flat(),
-    (error) => {
-      // The table may be missing. Any other error of SQLite recurs in the write.
-      if (!(error instanceof SqlError)) throw error;
-    },
-  );
-  let count = keys === undefined ? 0 : history.countApplied(keys);
-  while (count < history.scripts.length) {
-    count = await writer.isolate(
-      (thread) => thread.call("migrate", migrations, { foreignKeys }),
-      wait,
-    );
-  }
-}
-
-function toHistory(migrations: Migrations): History {
+export function toHistory(migrations: MigrationList): History {
   return migrations.every((migration) =>
       isObject(migration) && Array.isArray(migration["sql"])
     )
@@ -77,7 +47,7 @@ function toHistory(migrations: Migrations): History {
     : scriptHistory(migrations as readonly string[]);
 }
 
-function selectKeys({ key, table }: History): string {
+export function selectKeys({ key, table }: History): string {
   return `SELECT ${key} FROM ${table} ORDER BY rowid`;
 }
 
@@ -87,7 +57,7 @@ function selectKeys({ key, table }: History): string {
  */
 export function applyNext(
   connection: Connection,
-  migrations: Migrations,
+  migrations: MigrationList,
   { foreignKeys }: { readonly foreignKeys: boolean },
 ): number {
   const history = toHistory(migrations);

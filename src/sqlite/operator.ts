@@ -6,15 +6,12 @@
  */
 import { findControl, type TransactionControl } from "../codec/sql_text.ts";
 import { messageOf } from "../contracts/errors.ts";
-import type { SqlAccess, SqlOutput } from "../contracts/sql_access.ts";
+import type { SqlOutput } from "../contracts/sql_access.ts";
 import type { Connection, RawResult } from "./connection.ts";
 import { Preview } from "./preview.ts";
 import { SqlError, SQLITE, withPlace } from "./sql_error.ts";
-import { bind, type Extent, split, type Statement } from "./statements.ts";
-import type { Context } from "./writer.ts";
+import { bind, type Extent, split } from "./statements.ts";
 
-const TIMEOUT_MS = 600_000;
-const QUERY = /^(?:select|with|values|explain|pragma)\b/i;
 const WRITE = /^(?:insert|replace|update|delete)\b/i;
 const DUMP_START = ["PRAGMA foreign_keys=OFF", "BEGIN TRANSACTION"];
 const DUMP_REST =
@@ -26,27 +23,6 @@ const UNNEEDED =
 /** SQLite creates these tables only if the schema or its build uses them. */
 const OPTIONAL_TABLE =
   /^(?:INSERT INTO|DELETE FROM) (sqlite_(?:sequence|stat4))\b/;
-
-export function createSqlAccess({ reader, writer }: Context): SqlAccess {
-  return {
-    async query(text, timeoutMs) {
-      const [first, second] = split(text);
-      if (!first || second || !QUERY.test(first[0])) return undefined;
-      const statement: Statement = [bind(...first, [])[0], [], {}, "preview"];
-      try {
-        return new Output().add(await reader.read(statement, { timeoutMs }))
-          .body;
-      } catch (error) {
-        if ((error as SqlError).errcode !== SQLITE.readOnly) throw error;
-      }
-    },
-    runScript: (text, signal) =>
-      writer.isolate((thread) => thread.call("runScript", text), {
-        signal,
-        timeoutMs: TIMEOUT_MS,
-      }),
-  };
-}
 
 export function runScript(
   connection: Connection,
@@ -158,7 +134,7 @@ export class Script {
   }
 }
 
-class Output {
+export class Output {
   readonly body: SqlOutput = { results: [], isTruncated: false };
   readonly #preview = new Preview();
 

@@ -11,7 +11,7 @@ import { within } from "../util/timers.ts";
 import { takeBatch } from "./batches.ts";
 import type { RawResult } from "./connection.ts";
 import type { SqliteGroup } from "./coordinator.ts";
-import type { Copy } from "./copy.ts";
+import type { FileCopy } from "./copy.ts";
 import { fromPlain, type SqlOutcome } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
 import type { WriterSettings } from "./writer.ts";
@@ -23,15 +23,15 @@ interface Query extends PromiseWithResolvers<SqlOutcome> {
 
 const ACTION = "Cannot run the query";
 
-export class Reader {
+export class SqlReader {
   readonly #group: SqliteGroup;
-  readonly #copy: Copy;
+  readonly #copy: FileCopy;
   readonly #settings: WriterSettings;
   /** The queries whose callers are waiting, oldest first. */
   readonly #queries = new Set<Query>();
   #isRunning = false;
 
-  constructor(group: SqliteGroup, copy: Copy, settings: WriterSettings) {
+  constructor(group: SqliteGroup, copy: FileCopy, settings: WriterSettings) {
     this.#group = group;
     this.#copy = copy;
     this.#settings = settings;

@@ -10,7 +10,7 @@ import {
   type Patch,
   RUN_BLOCKS,
 } from "../codec/sqlite_blocks.ts";
-import { Copy, stamp } from "./copy.ts";
+import { FileCopy, stamp } from "./copy.ts";
 import type { Thread } from "./thread.ts";
 
 /** What a round has done to the copy. */
@@ -20,7 +20,7 @@ export interface Changes {
   readonly blocks: Uint32Array;
 }
 
-export class Scratch extends Copy {
+export class Scratch extends FileCopy {
   /** True if the current round has replaced the whole database. */
   isImport = false;
   /** The outcome of {@linkcode isolate}, if the current round has called it. */

@@ -36,7 +36,7 @@ import { closedError, pause } from "./files.ts";
 import { BLOCK_BYTES } from "../codec/sqlite_blocks.ts";
 import type { Part, Receipt } from "../codec/sqlite_format.ts";
 import type { SqliteMachine } from "./machine.ts";
-import type { Reader } from "./reader.ts";
+import type { SqlReader } from "./reader.ts";
 import type { Changes } from "./scratch.ts";
 import { fromPlain, type SqlOutcome } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
@@ -56,7 +56,7 @@ export interface WriterSettings {
 export interface Context extends WriterSettings {
   readonly group: SqliteGroup;
   readonly machine: SqliteMachine;
-  readonly reader: Reader;
+  readonly reader: SqlReader;
   readonly writer: Writer;
 }
 
