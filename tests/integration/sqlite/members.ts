@@ -35,10 +35,13 @@ export function alone(options: Partial<DatabaseOptions> = {}): DatabaseOptions {
 
 interface Three extends AsyncDisposable {
   readonly all: Database[];
+  readonly directories: string[];
   readonly network: MemoryNetwork;
   readonly transports: Transport[];
   readonly leader: Database;
   readonly follower: Database;
+  /** Blocks all links of a member. */
+  cutOff(db: Database): void;
 }
 
 export async function openThree(
@@ -47,20 +50,22 @@ export async function openThree(
   const network = new MemoryNetwork();
   const members = ["m:1", "m:2", "m:3"];
   const transports = members.map(() => network.transport());
-  const all = await Promise.all(
-    transports.map((transport, at) =>
-      openDatabase(
-        alone({ id: at + 1, members, transport, ...options }),
-      )
-    ),
+  const settings = transports.map((transport, at) =>
+    alone({ id: at + 1, members, transport, ...options })
   );
+  const all = await Promise.all(settings.map((it) => openDatabase(it)));
   const id = await until(() => all[0]?.group.status().leader ?? false);
   return {
     all,
+    directories: settings.map(({ directory }) => directory),
     network,
     transports,
     leader: present(all[id - 1]),
     follower: present(all[id % 3]),
+    cutOff({ group }) {
+      const own = `m:${group.id}`;
+      network.partition([own], members.filter((it) => it !== own));
+    },
     async [Symbol.asyncDispose]() {
       await Promise.all(all.map((db) => db.close()));
     },

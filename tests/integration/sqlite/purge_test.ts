@@ -1,6 +1,6 @@
 /** Tests that a purge erases deleted rows from the files of a database. */
 import { it } from "node:test";
-import { assert, assertEquals } from "@std/assert";
+import { assertEquals } from "@std/assert";
 import { openDatabase } from "@balsa/raft/sqlite";
 import { MemoryNetwork } from "@balsa/raft/testing";
 import { filesWith } from "../../support/file_search.ts";
@@ -9,7 +9,7 @@ import { present } from "../../support/present.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { alone, assertValues } from "./members.ts";
 
-it("a purge erases free pages, scratch files and the results of forwarded statements, and keeps rowids", () =>
+it("a purge erases free pages, both copies and the results of forwarded statements, and keeps rowids", () =>
   withVirtualTime(async () => {
     const root = temporaryDirectory();
     const network = new MemoryNetwork();
@@ -31,11 +31,19 @@ it("a purge erases free pages, scratch files and the results of forwarded statem
           await db.run("INSERT INTO t VALUES (?)", ["secret".repeat(count)]);
         }
       }
+      // Only a scan fills the reader's copy, and only a transaction the other.
+      for (const db of all) {
+        await db.all("SELECT count(*) FROM t");
+        await db.transaction((tx) => tx.get("SELECT count(*) FROM t"));
+      }
       const leads = (db: typeof all[0]) => db.group.status().role === "leader";
       const follower = present(all.find((db) => !leads(db)));
       const remove = "DELETE FROM t WHERE v LIKE ? RETURNING substr(v, 1, 6)";
       await follower.run(remove, ["secret%"]);
-      assert(filesWith(root, "secret").length > 0);
+      const readers = filesWith(root, "secret").filter((it) =>
+        /reader-/.test(it)
+      );
+      assertEquals(readers.length, 3);
       // The follower is last, so its receipt is in the others' snapshots.
       for (const db of all) if (db !== follower) await db.group.purge();
       await follower.group.purge();
