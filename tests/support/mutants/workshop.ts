@@ -3,10 +3,13 @@
  *
  * @module
  */
+import { execFileSync } from "node:child_process";
 import { cpSync, existsSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
+import process from "node:process";
 import { writeConfigs } from "../../../tools/choose_config.ts";
+import { MODULE as THREAD_BUNDLE } from "../../../tools/sqlite_thread.ts";
 import {
   type Mutant,
   patchedFiles,
@@ -68,8 +71,15 @@ export class Workshop {
     for (const [file, text] of files) {
       writeFileSync(join(this.folder, file), text);
     }
-    this.#patched = [...files.keys()];
-    return this.#patched;
+    const paths = this.#patched = [...files.keys()];
+    // SQLite's threads run a bundle, which must get the bug as well.
+    if (paths.some((path) => path.startsWith("src/sqlite/"))) {
+      this.#patched = [...paths, THREAD_BUNDLE];
+      execFileSync(process.execPath, ["run", "-A", "tools/sqlite_thread.ts"], {
+        cwd: this.folder,
+      });
+    }
+    return paths;
   }
 
   /** Deletes the copy. */

@@ -119,8 +119,19 @@ export const ERASURE_BUGS: readonly Mutant[] = [
     what: "the WAL of the scratch copy keeps old pages",
     tests: SQLITE_TESTS,
     patches: [{
-      find: `machine.scratch.isolate(work)`,
-      replace: `work(machine.scratch.connection)`,
+      find:
+        `if (this.#isolated !== undefined) await thread.call("disconnect");`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "purge-keeps-reader-copy",
+    hazard: "–",
+    what: "the reader's copy keeps the deleted rows",
+    tests: SQLITE_TESTS,
+    patches: [{
+      find: `await context.machine.reader.use(noop);`,
+      replace: ``,
     }],
   },
   {

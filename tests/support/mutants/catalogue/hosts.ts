@@ -273,9 +273,8 @@ const APPLY_MUTANTS: readonly Mutant[] = [
     what: "a machine gets new entries before it has applied the previous ones",
     tests: ["tests/unit/host/raft_group_test.ts"],
     patches: [{
-      find:
-        `return this.#running === null && !this.#isHeld && this.#batches.length > 0;`,
-      replace: `return !this.#isHeld && this.#batches.length > 0;`,
+      find: `return this.#running === null && !this.#isHeld;`,
+      replace: `return !this.#isHeld;`,
     }],
   },
   {

@@ -181,7 +181,17 @@ export const LOST_FILE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/sqlite/connection/traps_test.ts"],
     patches: [{
       file: "src/sqlite/scratch.ts",
-      find: `this.#checkFiles?.();`,
+      find: `file.confirm();`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "replaced-scratch-wal-unnoticed",
+    hazard: "H143",
+    what: "a SQL write succeeds although its changes went into another WAL",
+    tests: ["tests/integration/sqlite/connection/traps_test.ts"],
+    patches: [{
+      find: `this.#checkWal?.();`,
       replace: ``,
     }],
   },

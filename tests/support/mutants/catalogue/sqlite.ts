@@ -55,8 +55,8 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     what: "an imported orphan row fails an unrelated call",
     tests: ["tests/integration/sqlite/differential_test.ts"],
     patches: [{
-      find: `before?.get(key) ?? 0`,
-      replace: `0`,
+      find: `areOld(after, before, { isKept })`,
+      replace: `areOld(after, [], { isKept })`,
     }],
   },
   {
@@ -65,7 +65,8 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     what: "a failed migration undoes the earlier calls of its round",
     tests: ["tests/integration/sqlite/connection/existing_test.ts"],
     patches: [{
-      find: `if (call.options.needsOwnRound && this.#outcomes.size > 0) break;`,
+      find:
+        `if (first.options.needsOwnRound && this.#outcomes.size > 0) break;`,
       replace: ``,
     }],
   },
@@ -75,8 +76,8 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     what: "the commits of a failed migration stay in the scratch copy",
     tests: ["tests/integration/sqlite/connection/existing_test.ts"],
     patches: [{
-      find: `if (this.#isolated === "failed") return;`,
-      replace: ``,
+      find: `if (this.#isolated !== "failed") this.markCurrent();`,
+      replace: `this.markCurrent();`,
     }],
   },
   {
@@ -108,8 +109,8 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/sqlite/machine_test.ts"],
     scenario: "sqlite",
     patches: [{
-      find: `this.scratch.invalidateFrom(0);`,
-      replace: ``,
+      find: `for (const copy of this.#copies) copy.invalidateFrom(0);`,
+      replace: `this.reader.invalidateFrom(0);`,
     }],
   },
   {
@@ -186,6 +187,101 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     patches: [{
       find: `isInDoubt = this.#outcomes.has(call)`,
       replace: `isInDoubt = false`,
+    }],
+  },
+  {
+    id: "sqlite-spreads-damage",
+    hazard: "–",
+    what: "a round proposes the damaged bytes of the scratch copy",
+    tests: ["tests/integration/sqlite/scratch_damage_test.ts"],
+    patches: [{
+      find: `await this.#hasDamage(touched, oldCount)`,
+      replace: `false`,
+    }],
+  },
+  {
+    id: "sqlite-spreads-moved-damage",
+    hazard: "–",
+    what: "a vacuum or migration checks only the blocks that it overwrites",
+    tests: ["tests/integration/sqlite/scratch_damage_test.ts"],
+    patches: [{
+      find: `const blocks = this.#isolated === undefined`,
+      replace: `const blocks = true`,
+    }],
+  },
+  {
+    id: "sqlite-sees-damage-in-header",
+    hazard: "–",
+    what: "the header of an intact scratch copy counts as damaged",
+    tests: ["tests/integration/sqlite/scratch_damage_test.ts"],
+    patches: [{
+      find:
+        `stamp(content, viewOf(state.read(0)).getUint32(HEADER.changeCounter));`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sqlite-leader-never-renews",
+    hazard: "–",
+    what: "the leader loses its turn during a slow callback",
+    tests: ["tests/integration/sqlite/slow_test.ts"],
+    patches: [{
+      find: `if (this.isLeader) this.#turns.extend(renews);`,
+      replace: `if (this.isLeader) return;`,
+    }],
+  },
+  {
+    id: "sqlite-ignores-renewals",
+    hazard: "–",
+    what: "a follower loses its turn during a slow callback",
+    tests: ["tests/integration/sqlite/slow_test.ts"],
+    patches: [{
+      find: `this.#turns.extend(request.renews);`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sqlite-mixes-up-outcomes",
+    hazard: "–",
+    what: "a query gets the outcome of another if an earlier one has given up",
+    tests: ["tests/integration/sqlite/reader_test.ts"],
+    patches: [{
+      find: `this.#settle(queries[at] as Query`,
+      replace: `this.#settle(batch[at] as Query`,
+    }],
+  },
+  {
+    id: "sqlite-reader-skips-refresh",
+    hazard: "–",
+    what: "a query that waits behind a slow one reads its old version",
+    tests: ["tests/integration/sqlite/slow_test.ts"],
+    patches: [{
+      find: `this.#copy.use(() => this.#answer(batch))`,
+      replace: `this.#copy.use(async () => {
+        await this.#answer(batch);
+        await this.#answer([...this.#queries]);
+      })`,
+    }],
+  },
+  {
+    id: "sqlite-read-only-skips-barrier",
+    hazard: "–",
+    what: "a read-only transaction reads an outdated state",
+    tests: ["tests/integration/sqlite/read_only_test.ts"],
+    patches: [{
+      find: `if (rules.readOnly) await group.barrier({ signal, timeoutMs });`,
+      replace: ``,
+    }],
+  },
+  {
+    id: "sqlite-read-only-writes",
+    hazard: "–",
+    what: "a read-only transaction accepts a write",
+    tests: ["tests/integration/sqlite/read_only_test.ts"],
+    patches: [{
+      find:
+        `if (rules.readOnly) this.#database.exec("PRAGMA query_only = ON");`,
+      replace: ``,
     }],
   },
 ];
