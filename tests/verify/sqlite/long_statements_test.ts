@@ -4,7 +4,6 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import type { Part } from "../../../src/codec/sqlite_format.ts";
 import { dump } from "../../../src/recovery/inspect/dump.ts";
 import { IDS, startCluster } from "../../support/e2e/sqlite/cluster.ts";
-import { until } from "../../support/waiting.ts";
 
 const TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, value)";
 const INSERT = "INSERT INTO t (value) VALUES ('a small row')";
@@ -14,33 +13,37 @@ const NUMBERS = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ?)";
 
 describe("An endless statement", () => {
   for (const role of ["leader", "follower"]) {
-    it(`on a ${role} blocks neither the other members nor a restart`, async () => {
-      await using cluster = await startCluster();
+    it(`on a ${role} causes no election, and blocks neither later writes nor a restart`, async () => {
+      await using cluster = await startCluster({
+        limits: { timeoutMs: 10_000 },
+      });
       await cluster.member(1).run(TABLE);
       const [leader, follower] = await cluster.byRole();
       const id = role === "leader" ? leader : follower;
-      const sql = `${NUMBERS} INSERT INTO t (value) SELECT count(*) FROM n`;
-      // Earlier fast runs must not cause a follower to forward it.
-      for (const end of [1, 2, 3]) await cluster.member(id).run(sql, [end]);
-      const endless = assertRejects(() => cluster.member(id).run(sql, [-1]));
-      const others = IDS.filter((it) => it !== id).map((it) =>
-        cluster.member(it)
-      );
-      let count = 3;
+      const { term } = await cluster.member(leader).status();
+      let count = 0;
       const write = async () => {
-        await Promise.all(others.map((member) => member.run(INSERT)));
-        count += others.length;
-      };
-      await until(async () => {
-        await write();
-        const all = await Promise.all(others.map((member) => member.status()));
-        return all.some(({ commitIndex, members, role }) =>
-          role === "leader" &&
-          Number(members[id - 1]?.matchIndex) < commitIndex - 50
+        const wait = { timeoutMs: 50_000 };
+        await Promise.all(
+          IDS.map((it) => cluster.member(it).batch([[INSERT]], wait)),
         );
-      }, { what: "leave the blocked member behind" });
+        count += IDS.length;
+      };
+      const select = "SELECT count(*) FROM n";
+      const errors = await Promise.all([
+        () => cluster.member(id).all(`${NUMBERS} ${select}`, [-1]),
+        () =>
+          cluster.member(id).run(`${NUMBERS} INSERT INTO t (value) ${select}`, [
+            -1,
+          ]),
+      ].map((call) => assertRejects(call)));
+      assertEquals(errors.map((it) => Object(it).code), ["timeout", "timeout"]);
+      await write();
+      assertEquals(await cluster.member(id).all(COUNT), [{ count }]);
+      for (const it of IDS) {
+        assertEquals((await cluster.member(it).status()).term, term);
+      }
       await cluster.kill(IDS);
-      assertEquals(Object(await endless).code, "killed");
       await cluster.start(IDS);
       await write();
       assertEquals(await cluster.member(id).all(COUNT), [{ count }]);
@@ -65,9 +68,11 @@ describe("The log of a database", () => {
     };
     const [index] = await Promise.all([
       cluster.member(leader).snapshotWhenStaged(cluster.cache(leader)),
-      cluster.member(indexer).run("CREATE INDEX large ON t (value)").finally(
-        () => isDone = true,
-      ),
+      // Unlike a statement, a transaction is not forwarded to the leader.
+      cluster.member(indexer).runSlowly("CREATE INDEX large ON t (value)", 0)
+        .finally(
+          () => isDone = true,
+        ),
       write(),
     ]);
     await cluster.kill([leader]);
