@@ -7,6 +7,7 @@
 import { messageOf, RaftError } from "../contracts/errors.ts";
 import type { ReadOptions } from "../host/options.ts";
 import { runDetached } from "../util/async_context.ts";
+import type { Clock } from "../util/clock.ts";
 import { within } from "../util/timers.ts";
 import { takeBatch } from "./batches.ts";
 import type { RawResult } from "./connection.ts";
@@ -14,7 +15,11 @@ import type { SqliteGroup } from "./coordinator.ts";
 import type { FileCopy } from "./copy.ts";
 import { fromPlain, type SqlOutcome } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
-import type { WriterSettings } from "./writer.ts";
+
+interface Settings {
+  readonly clock: Clock;
+  readonly timeoutMs: number;
+}
 
 interface Query extends PromiseWithResolvers<SqlOutcome> {
   readonly statement: Statement;
@@ -26,12 +31,12 @@ const ACTION = "Cannot run the query";
 export class SqlReader {
   readonly #group: SqliteGroup;
   readonly #copy: FileCopy;
-  readonly #settings: WriterSettings;
+  readonly #settings: Settings;
   /** The queries whose callers are waiting, oldest first. */
   readonly #queries = new Set<Query>();
   #isRunning = false;
 
-  constructor(group: SqliteGroup, copy: FileCopy, settings: WriterSettings) {
+  constructor(group: SqliteGroup, copy: FileCopy, settings: Settings) {
     this.#group = group;
     this.#copy = copy;
     this.#settings = settings;
