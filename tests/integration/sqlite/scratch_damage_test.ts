@@ -117,6 +117,23 @@ describe("A changed byte in the scratch copy", () => {
     });
   }
 
+  it("is not moved to another page by a vacuum or a migration", async () => {
+    await using member = await openInline();
+    const { db, directory, machine: { scratch } } = member;
+    await db.exec(`CREATE TABLE gap AS SELECT zeroblob(99999);
+      CREATE TABLE t AS SELECT 'intact'; CREATE TABLE last (a); DROP TABLE gap`);
+    const copy = () => db.migrate(["CREATE TABLE u AS SELECT * FROM t"]);
+    for (const move of [copy, () => db.vacuum()]) {
+      await scratch.use(async () => {
+        await scratch.thread.call("disconnect");
+        const path = cacheFile(directory, SCRATCH);
+        flip(path, readFileSync(path).lastIndexOf("intact"), 1);
+      });
+      await move();
+      await assertValues(db, ["intact", "intact"], "SELECT * FROM t, u");
+    }
+  });
+
   it("does not fail the write that finds it, on any member", async () => {
     await using three = await openThree();
     await three.leader.exec(
