@@ -30,15 +30,16 @@ describe("SQL whose result depends on the process", () => {
       }
       return values;
     };
-    assertEquals(await store("time('2020-01-01', 'localtime')"), [
-      "05:45:00",
-      "19:00:00",
-      "13:00:00",
-    ]);
-    await store("sqlite_version()");
-    await store("CAST(0.1 + 0.2 AS TEXT)");
-    // Deno has no math functions, and only Bun has this DELETE. They must also
-    // work when a follower knows them well enough to pass them to the leader.
+    // The leader runs the statements of all members.
+    for (const [at, time] of ["05:45:00", "19:00:00", "13:00:00"].entries()) {
+      await cluster.member(at + 1).lead();
+      const local = "time('2020-01-01', 'localtime')";
+      assertEquals(await store(local, [at + 1]), [time]);
+      await store("sqlite_version()");
+      await store("CAST(0.1 + 0.2 AS TEXT)");
+    }
+    // Deno has no math functions, and only Bun has this DELETE. A follower runs
+    // the statements that its leader cannot.
     await cluster.member(1).lead();
     await store("sin(1) + pow(2, 0.5)", [2, 3, 2, 3, 2, 3]);
     for (const id of [2, 2, 2]) {
