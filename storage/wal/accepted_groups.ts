@@ -27,6 +27,7 @@ import type {
   SnapshotWriterOptions,
   StoredGroup,
 } from "../../src/contracts/storage.ts";
+import { noop } from "../../src/util/tasks.ts";
 import { describeIoError, failed } from "../common/errors.ts";
 import type { WholeSnapshotFile } from "./snapshots/snapshot_file.ts";
 import type { SnapshotStore } from "./snapshots/store.ts";
@@ -166,6 +167,8 @@ export class AcceptedGroups {
     const incarnation = this.#require(group);
     const own = structuredClone(meta);
     const writer = await this.#options.store.writer(group, own, options);
+    // A log failure is reported through the observer.
+    this.prune(group, 1).catch(noop);
     const contents = () => {
       if (this.#incarnations.get(group) !== incarnation) {
         throw missingGroup(group);
@@ -223,8 +226,12 @@ export class AcceptedGroups {
   /**
    * Deletes old snapshots when the log no longer needs them. Keeps the newest
    * `retain` snapshots.
+   *
+   * @param unfinished Number of snapshots that are being written. They take the
+   * place of old ones from which the group cannot start, because the entries
+   * after them are gone.
    */
-  async prune(group: GroupId): Promise<void> {
+  async prune(group: GroupId, unfinished = 0): Promise<void> {
     const { retain, settled, store } = this.#options;
     const incarnation = this.#incarnations.get(group);
     // Until the log is durable, a restart may need an older snapshot.
@@ -232,9 +239,11 @@ export class AcceptedGroups {
     if (
       incarnation === undefined || this.#incarnations.get(group) !== incarnation
     ) return;
-    const counting = this.#files(group).map(({ meta }) => meta.index)
-      .filter((index) => index <= incarnation.contents.snapshot.index);
-    store.prune(group, counting.slice(0, retain));
+    const { bounds, snapshot } = incarnation.contents;
+    const kept = this.#files(group).map(({ meta }) => meta.index)
+      .filter((index) => index <= snapshot.index).slice(0, retain)
+      .filter((index) => !unfinished || index >= bounds.firstIndex - 1);
+    store.prune(group, kept, unfinished);
   }
 
   /**

@@ -25,9 +25,9 @@ export interface WalStorageOptions {
   readonly directory: string;
   /**
    * Size of a full segment in bytes, at least 256. Segments are preallocated,
-   * and the first few are smaller, as are those of a log with small writes.
-   * Each begins with a checkpoint of about 500 bytes per group, so choose larger
-   * segments for more than 10,000 groups.
+   * and exceed 16 MiB only on a host with many groups: each begins with a
+   * checkpoint of about 500 bytes per group. Choose larger segments for more than
+   * 10,000 groups.
    *
    * @default {64 MiB}
    */
@@ -68,7 +68,8 @@ export interface WalStorageOptions {
     /**
      * Number of snapshots to keep per group, at least 1. If the newest snapshot
      * is damaged, `open` uses an older one, provided that the log still has all
-     * entries after it.
+     * entries after it. If it does not, a snapshot that is being written takes
+     * the place of the oldest one, but never of the newest.
      *
      * @default {2}
      */

@@ -18,6 +18,11 @@ import {
 const LARGE_FRAME_BYTES = 256 << 10;
 /** A restart scans the last segment, and most of that cost is per frame. */
 const FRAMES_PER_SEGMENT = 16_384;
+/**
+ * Only a large checkpoint calls for a larger segment. Up to two and a half
+ * segments hold no live entries: the spare, and parts of the oldest and the newest.
+ */
+const MAX_WANTED_BYTES = 16 << 20;
 /** The checkpoint of many groups must remain a small part of a segment. */
 const CHECKPOINT_FACTOR = 32;
 
@@ -117,8 +122,9 @@ export class SegmentSupply {
     const { place, segmentBytes, onFailure } = this.#options;
     const { base, sequence, capacity } = active;
     const isLarge = this.#bytes > LARGE_FRAME_BYTES * this.#frames;
+    const frameBytes = Math.ceil(this.#bytes / Math.max(1, this.#frames));
     const wantedBytes = Math.max(
-      FRAMES_PER_SEGMENT * Math.ceil(this.#bytes / Math.max(1, this.#frames)),
+      Math.min(FRAMES_PER_SEGMENT * frameBytes, MAX_WANTED_BYTES),
       CHECKPOINT_FACTOR * base,
     );
     try {

@@ -189,16 +189,21 @@ export class SnapshotSender {
    * Cancels transfers that are no longer needed, and starts waiting ones.
    *
    * @param through Without transfers, the log is compacted up to this index.
+   * @param excess The entries up to this index exceed the log's size limit. They
+   * are not kept for a member that is down.
    */
-  tick(through: LogIndex): void {
+  tick(through: LogIndex, excess: LogIndex): void {
     this.leaderChanged();
     if (this.#transfers.size + this.#partial.size === 0) return;
     const { progress } = this.#context.core.status();
+    const isAbandoned = (peer: MemberId, index: LogIndex) =>
+      index < excess && !this.#context.isAlive(peer);
     for (const [peer, { reader }] of this.#partial) {
       const known = progress.find(({ id }) => id === peer);
       const hasIt = known === undefined ||
         known.matchIndex >= reader.meta.index;
-      if (hasIt && !this.#isSending(peer)) this.#forget(peer);
+      const isOver = hasIt || isAbandoned(peer, reader.meta.index);
+      if (isOver && !this.#isSending(peer)) this.#forget(peer);
     }
     for (const [peer, transfer] of [...this.#transfers]) {
       const known = progress.find(({ id }) => id === peer);
@@ -207,7 +212,8 @@ export class SnapshotSender {
       else if (transfer.state === "sent") {
         // If the log were compacted before the member has caught up, the member
         // would need another snapshot.
-        const needsLog = !hasIt || known.matchIndex < through;
+        const needsLog = (!hasIt || known.matchIndex < through) &&
+          !isAbandoned(peer, Math.max(transfer.index, known.matchIndex));
         if (!needsLog || transfer.age > MAX_AGE) this.#transfers.delete(peer);
       } else if (known.state !== "snapshot" && !hasIt) {
         this.#cancel(peer, "it is no longer needed");

@@ -21,6 +21,12 @@ import { SnapshotSender } from "./sender.ts";
 import { SnapshotTaker } from "./taker.ts";
 import type { Problem } from "../../contracts/problems.ts";
 
+/**
+ * Trailing entries are dropped each time the log has grown by this share of its
+ * size limit, because each compaction costs a flush.
+ */
+const TRIM_SHARE = 1 / 16;
+
 /** What the storage contained when the member started. */
 export interface Restored {
   /** The stored snapshot. The machine has already restored it. */
@@ -48,8 +54,10 @@ export class Snapshots {
   readonly #purges = new PendingCalls<PendingCall<void>>();
   /** The log may be compacted up to this index if no transfer needs it. */
   #compactable: LogIndex;
-  /** Trailing entries up to this index are dropped to meet the host's limit. */
+  /** Trailing entries up to this index are dropped to meet a size limit. */
   #released: LogIndex = 0;
+  /** The value of `#usedShare` at the last call of `#trim`. */
+  #trimmedShare = 0;
   /** The log was compacted up to this index. */
   #compacted: LogIndex = 0;
   /** Aborts a running restore when the member stops. */
@@ -198,15 +206,16 @@ export class Snapshots {
 
   /** Called within a turn when the machine has restored a received snapshot. */
   installed(meta: SnapshotMeta, bytes: number): void {
+    this.taker.installed(meta.index, bytes);
     this.#stored(meta, bytes);
     this.#compacted = Math.max(this.#compacted, meta.index);
-    this.taker.installed(meta.index, bytes);
     this.#context.applier.release();
     this.#receiver?.installed();
   }
 
   tick(now: number): void {
-    this.#sender?.tick(this.#compactable);
+    if (this.#usedShare >= this.#trimmedShare + TRIM_SHARE) this.#trim();
+    this.#sender?.tick(this.#compactable, Math.min(this.index, this.#released));
     this.#receiver?.tick();
     this.#compact();
     this.taker.tick(now);
@@ -259,7 +268,7 @@ export class Snapshots {
       logSize.assumedIndex,
       logSize.indexBefore(commitIndex, maxBytes / 4),
     );
-    this.#compactable = Math.max(this.#compactable, this.#findCompactable());
+    this.#trim();
     this.#compact();
     const uncovered = Math.max(
       this.taker.uncoveredBytes,
@@ -279,22 +288,39 @@ export class Snapshots {
   #stored(meta: SnapshotMeta, bytes: number): void {
     this.#newest = meta;
     this.#newestBytes = bytes;
-    this.#compactable = this.#findCompactable();
+    this.#trim();
+  }
+
+  /** The size limit of the whole log, at which the next snapshot is due. */
+  get #maxLogBytes(): number {
+    return Math.max(this.#context.settings.snapshots.bytes, this.bytes);
+  }
+
+  /** The part of the log's size limit that the entries after the snapshot use. */
+  get #usedShare(): number {
+    return this.taker.uncoveredBytes / this.#maxLogBytes;
   }
 
   /**
-   * Returns the index up to which the log may be compacted. The trailing
-   * entries are limited by size as well as by count: beyond the size of the
-   * snapshot, sending the snapshot is faster.
+   * Decides up to which index the log may be compacted. The trailing entries are
+   * limited by count, and get only the space that newer entries leave: a follower
+   * that is further behind catches up faster with the snapshot.
    */
-  #findCompactable(): LogIndex {
-    const { bytes, trailing } = this.#context.settings.snapshots;
-    const { index } = this.#newest;
-    const maxBytes = Math.max(bytes, this.#newestBytes);
-    return Math.max(
+  #trim(): void {
+    const { logSize, settings } = this.#context;
+    const { index } = this;
+    const { bytes, trailing } = settings.snapshots;
+    const share = this.#trimmedShare = this.#usedShare;
+    const excess = Math.max(
+      logSize.indexBefore(index, Math.max(0, 1 - share) * this.#maxLogBytes),
+      // The entries from before a start may be larger than assumed.
+      this.taker.uncoveredBytes < bytes / 4 ? 0 : logSize.assumedIndex,
+    );
+    this.#released = Math.max(this.#released, Math.min(index, excess));
+    this.#compactable = Math.max(
+      this.#compactable,
       index - trailing,
       Math.min(index, this.#released),
-      this.#context.logSize.indexBefore(index, maxBytes),
     );
   }
 

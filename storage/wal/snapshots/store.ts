@@ -196,13 +196,15 @@ export class SnapshotStore {
    * index in `keep`. A file that is being read is removed when its last reader
    * is released. Removal is not durable: files may reappear after a power loss,
    * until the next call.
+   *
+   * @param unfinished Number of snapshots being written that count as retained.
    */
-  prune(group: GroupId, keep: Iterable<LogIndex> = []): void {
+  prune(group: GroupId, keep: Iterable<LogIndex> = [], unfinished = 0): void {
     if (this.#isClosed) return;
     const kept = new Set(keep);
     const folder = this.#folder(group);
     const whole = folder.files.filter(({ state }) => state === "whole");
-    for (const file of whole.slice(this.#retain)) {
+    for (const file of whole.slice(Math.max(1, this.#retain - unfinished))) {
       if (!kept.has(snapshotIndex(file))) folder.drop(file);
     }
   }

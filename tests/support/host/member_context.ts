@@ -41,6 +41,7 @@ export interface ContextFakes {
   readonly settings?: Partial<Omit<GroupSettings, "core">>;
   readonly coreSettings?: Partial<GroupSettings["core"]>;
   readonly electionMs?: number;
+  readonly isAlive?: (id: number) => boolean;
   readonly send?: (message: Message) => void;
   readonly fail?: (error: unknown) => void;
 }

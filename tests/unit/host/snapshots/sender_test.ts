@@ -95,6 +95,9 @@ class Bench {
   stored = 10;
   /** Without transfers, the log would be compacted up to this index. */
   compactable = 0;
+  /** The entries up to this index exceed the log's size limit. */
+  excess = 0;
+  isAlive = true;
   /** Length that the storage declares. The snapshot actually has no data. */
   bytes = 0;
   lastIndex = 20;
@@ -131,6 +134,7 @@ class Bench {
       bulk: new BulkLane(this.line, this.clock),
       clock: this.clock,
       electionMs: 200,
+      isAlive: () => this.isAlive,
       peers: { addressOf: (id) => `host-${id}` },
       announcer: {
         snapshotFailed: (index, { code }) =>
@@ -155,7 +159,7 @@ class Bench {
 
   async tick(ms = 0): Promise<void> {
     this.clock.skip(ms);
-    this.sender.tick(this.compactable);
+    this.sender.tick(this.compactable, this.excess);
     await microtasks();
   }
 }
@@ -288,6 +292,24 @@ describe("SnapshotSender", () => {
     await microtasks();
     await bench.tick();
     assertEquals(bench.reports.length, reportCount + 1);
+  });
+
+  it("keeps the log beyond its size limit only for a member that is up", async () => {
+    const cases = [
+      { isAlive: true, matchIndex: 10, pinned: 10 },
+      { isAlive: false, matchIndex: 20, pinned: 10 },
+      { isAlive: false, matchIndex: 19, pinned: Infinity },
+    ];
+    for (const { isAlive, matchIndex, pinned } of cases) {
+      const bench = new Bench();
+      await bench.send(2);
+      bench.line.open[0]?.pass();
+      await microtasks();
+      Object.assign(bench, { isAlive, compactable: 30, excess: 20 });
+      bench.core.progress = [{ id: 2, state: "replicate", matchIndex }];
+      await bench.tick();
+      assertEquals(bench.sender.pinnedIndex, pinned);
+    }
   });
 });
 

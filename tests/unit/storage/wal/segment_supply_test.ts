@@ -7,8 +7,8 @@ import {
 import { FakeFileSystem } from "../../../support/storage/wal/fake_file_system.ts";
 import { DEPLOYMENT, walOn } from "../../../support/storage/wal/fixtures.ts";
 
-/** Returns the size of the second segment in MiB. The first has 4. */
-async function secondSize(entryBytes: number): Promise<number> {
+/** Returns the size of a segment in MiB. The first has 4. */
+async function sizeOf(sequence: number, entryBytes: number): Promise<number> {
   const disk = new FakeFileSystem();
   const storage = walOn(disk, { segmentBytes: 64 << 20, flush: "none" });
   await storage.open({ deployment: DEPLOYMENT });
@@ -18,7 +18,7 @@ async function secondSize(entryBytes: number): Promise<number> {
     await storage.write([
       append(1, [{ type: "command", term: 1, index, data }]),
     ]);
-    const path = disk.paths().find((it) => it.endsWith("2.wal"));
+    const path = disk.paths().find((it) => it.endsWith(`${sequence}.wal`));
     if (path === undefined) continue;
     await storage.close();
     return disk.get(path).length / 2 ** 20;
@@ -27,10 +27,14 @@ async function secondSize(entryBytes: number): Promise<number> {
 
 describe("The next segment", () => {
   it("grows if the frames are large", async () => {
-    assertEquals(await secondSize(10_000), 16);
+    assertEquals(await sizeOf(2, 10_000), 16);
+  });
+
+  it("stops growing at 16 MiB, because a spare segment takes disk space", async () => {
+    assertEquals(await sizeOf(3, 1_000_000), 16);
   });
 
   it("stays small if the frames are, because a restart scans each one", async () => {
-    assertEquals(await secondSize(150), 4);
+    assertEquals(await sizeOf(2, 150), 4);
   });
 });

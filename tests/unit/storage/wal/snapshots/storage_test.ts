@@ -58,6 +58,23 @@ describe("WalStorage with snapshots", () => {
     await storage.close();
   });
 
+  it("removes the older snapshot for a new one, unless the group can start from it", async () => {
+    for (const [through, count] of [[5, 2], [6, 1]] as const) {
+      const { disk, storage } = await newLog({ entries: 20 });
+      await takeSnapshot(storage, 1, metaAt(5, 1));
+      await takeSnapshot(storage, 1, metaAt(12, 1));
+      await storage.compact(1, through);
+      await waitForIdle();
+      assertEquals(snapshots(disk).length, 2);
+      await storage.snapshotWriter(1, metaAt(20, 1));
+      await waitForIdle();
+      assertEquals(snapshots(disk).length, count);
+      const { opened } = await inspect(disk.kill());
+      assertEquals(opened.groups[0]?.snapshot, metaAt(12, 1));
+      await storage.close();
+    }
+  });
+
   it("removes an old snapshot only after the log is durable up to the new snapshot (H54)", async () => {
     const { disk, storage } = await newLog({
       tuning: { retainSnapshots: 1 },
