@@ -217,6 +217,13 @@ export const STEPS: readonly Step[] = [
     runs: (seed) => [`--seed ${seed}`],
   }),
   campaign({
+    name: "scale:sqlite",
+    description: "Load 1 GB of SQLite through kills, a new member and a backup",
+    requires: ["linux"],
+    program: "tests/verify/sqlite/scale/main.ts",
+    runs: (seed) => [`--seed ${seed}`],
+  }),
+  campaign({
     name: "model",
     description: "Check services against a model in 1,000 runs with faults",
     program: "tests/support/machines/model/main.ts",

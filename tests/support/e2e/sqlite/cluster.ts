@@ -14,7 +14,7 @@ import { bundleOf } from "../../../../tools/programs.ts";
 import { freePorts } from "../../ports.ts";
 import { present } from "../../present.ts";
 import { temporaryDirectory } from "../../temporary_directory.ts";
-import { until } from "../../waiting.ts";
+import { until, type UntilOptions } from "../../waiting.ts";
 import type { Network } from "../network.ts";
 import { type Layout, ProcessCluster } from "../cluster.ts";
 import { RpcClient } from "../rpc.ts";
@@ -75,6 +75,7 @@ export class SqliteProcessCluster<More = Calls> extends ProcessCluster {
   async start(
     ids: readonly number[],
     overrides: Partial<DatabaseOptions> = {},
+    { limitMs }: UntilOptions = {},
   ): Promise<void> {
     await Promise.all(ids.map(async (id) => {
       const isNew = !IDS.includes(id) && !this.#clients.has(id);
@@ -82,7 +83,7 @@ export class SqliteProcessCluster<More = Calls> extends ProcessCluster {
       const add = [{ id, address: this.address(id) }];
       if (isNew) await this.member(1).changeMembership({ add });
       const isReady = async () => (await this.member(id).status()).ready;
-      await until(isReady, { everyMs: 50 });
+      await until(isReady, { everyMs: 50, limitMs });
     }));
   }
 
