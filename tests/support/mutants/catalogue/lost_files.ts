@@ -178,7 +178,7 @@ export const LOST_FILE_BUGS: readonly Mutant[] = [
     id: "replaced-scratch-copy-unnoticed",
     hazard: "H143",
     what: "a SQL write succeeds although its changes went into another file",
-    tests: ["tests/integration/sqlite/connection/traps_test.ts"],
+    tests: ["tests/integration/sqlite/rounds_test.ts"],
     patches: [{
       file: "src/sqlite/scratch.ts",
       find: `file.confirm();`,

@@ -63,7 +63,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     id: "sqlite-failed-migration-shares-round",
     hazard: "–",
     what: "a failed migration undoes the earlier calls of its round",
-    tests: ["tests/integration/sqlite/connection/existing_test.ts"],
+    tests: ["tests/integration/sqlite/rounds_test.ts"],
     patches: [{
       find:
         `if (first.options.needsOwnRound && this.#outcomes.size > 0) break;`,
