@@ -11,6 +11,10 @@ const TOKEN = new RegExp(
   `${COMMENT.source}|(${QUOTED.source}|${WORD.source})`,
   "g",
 );
+const REQUOTED = new RegExp(
+  `"([^"]*(?:""[^"]*)*)"|${COMMENT.source}|${QUOTED.source}`,
+  "g",
+);
 const TRIGGER = /^(?:explain )?create (?:temp\w* )?trigger\b/i;
 const CONTROL =
   /^(begin|commit|end|rollback)(?: deferred| immediate| exclusive)?(?: transaction)?$/;
@@ -56,6 +60,17 @@ export function findControl(
 
 export function quoteName(name: string): string {
   return `"${name.replaceAll('"', '""')}"`;
+}
+
+/** Rewrites names in double quotes, so that SQLite cannot take them for strings. */
+export function withBackticks(sql: string): string {
+  return sql.replace(
+    REQUOTED,
+    (match, name?: string) =>
+      name === undefined
+        ? match
+        : `\`${name.replaceAll('""', '"').replaceAll("`", "``")}\``,
+  );
 }
 
 export function quoteText(text: string): string {

@@ -10,7 +10,7 @@ import {
   NO_TEMP_FOLDER,
   NO_TEMP_FOLDER_REASON,
 } from "../../storage/node/sqlite_temp.ts";
-import { quoteName } from "../codec/sql_text.ts";
+import { quoteName, withBackticks } from "../codec/sql_text.ts";
 import { messageOf } from "../contracts/errors.ts";
 import { isObject } from "../util/is_object.ts";
 import { type Effects, ForeignKeys } from "./foreign_keys.ts";
@@ -60,6 +60,7 @@ const WRITER_PRAGMAS = [
   "wal_autocheckpoint = 0",
   `journal_size_limit = ${16 << 20}`,
 ];
+const ROW_STATEMENT = /^(?:select|with|values|insert|replace|update|delete)\b/i;
 /** Statements that may return rows and also write, so they must run to the end. */
 const MAY_WRITE = /^pragma\b|^(?!select\b)[^]*\breturning\b/i;
 
@@ -345,6 +346,12 @@ export class Connection {
     this.#isRunningUserSql = true;
     let statement = this.#prepare(sql);
     this.#isRunningUserSql = false;
+    // SQLite would take an unknown name in double quotes for a string.
+    if (
+      !this.#rules.isIsolated && ROW_STATEMENT.test(sql) && sql.includes('"')
+    ) {
+      this.#prepare(withBackticks(sql));
+    }
     this.#keys?.checkStatement(this.#effects);
     const described = statement.columns();
     const columns = described.map(({ name }) => name);

@@ -189,7 +189,7 @@ describe("Text in double quotes", () => {
         isImport ? { importFrom: fileWith(QUOTED) } : {},
       );
       if (!isImport) await db.migrate([QUOTED]);
-      await db.run(`INSERT INTO t (a) VALUES ("good")`);
+      await db.run(`INSERT INTO t (a) VALUES ('good')`);
       const insert = () => db.run("INSERT INTO t (a) VALUES ('bad')");
       await assertRejects(insert, SqlError, "CHECK");
       await db.run("ALTER TABLE t RENAME TO u");
@@ -198,6 +198,34 @@ describe("Text in double quotes", () => {
       await assertValues(db, values, "SELECT * FROM u, v");
     });
   }
+
+  it("is never a stand-in for an unknown column in a statement", async () => {
+    await using db = await open();
+    const name = '"a ""b"" `c`"';
+    await db.exec(`CREATE TABLE t (id INTEGER PRIMARY KEY, ${name});
+      INSERT INTO t VALUES (1, '"x"') /* " */`);
+    const statements = (column: string) => [
+      `SELECT ${column} FROM t WHERE id = 1`,
+      `WITH w AS (SELECT ${column} FROM t) SELECT * FROM w -- "`,
+      `UPDATE t SET id = 1 WHERE ${column} NOTNULL`,
+      `DELETE FROM t WHERE ${column} <> '"x"'`,
+    ];
+    const paths = [
+      (sql: string) => db.run(sql),
+      (sql: string) => db.exec(sql),
+      (sql: string) => db.transaction((tx) => tx.all(sql)),
+    ];
+    for (const run of paths) {
+      for (const sql of statements(name)) await run(sql);
+      for (const sql of statements('"gone"')) {
+        await assertRejects(() => run(sql), SqlError, "no such column: gone");
+      }
+    }
+    for (const sql of statements('"gone"').slice(0, 2)) {
+      await assertRejects(() => db.all(sql), SqlError, "no such column: gone");
+    }
+    await assertValues(db, [1, '"x"']);
+  });
 });
 
 describe("A write", () => {

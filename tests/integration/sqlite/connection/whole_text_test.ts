@@ -41,7 +41,11 @@ const EXPRESSIONS = [
     "CAST(r AS TEXT)",
     "next()",
   ],
-  ...["(SELECT count(*) AS n FROM t)", "json_array(i)", `"returning"`],
+  ...[
+    "(SELECT count(*) AS n FROM t)",
+    "json_array(i)",
+    `(SELECT 1 AS "returning")`,
+  ],
 ];
 const ALIASES = [
   "",
