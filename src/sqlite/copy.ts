@@ -18,6 +18,7 @@ import type { EngineOptions } from "./engine.ts";
 import {
   type CacheDirectory,
   type CacheFile,
+  damaged,
   pause,
   PREFETCH_BLOCKS,
   type StateFile,
@@ -117,12 +118,16 @@ export class FileCopy {
     return await work;
   }
 
-  /** Discards the copy if one of these blocks is damaged. */
+  /**
+   * Discards the copy if one of these blocks is damaged. It also keeps the copy
+   * current, so that a new leader need not copy the database before it writes.
+   */
   check(first: number, count: number): Promise<void> {
-    return this.use(() => {
+    return this.use(async () => {
+      await this.file.prefetch(first * BLOCK_BYTES, count * BLOCK_BYTES);
       this.file.confirm();
       if (!this.isIntact(first, count)) this.discard();
-    }).catch(noop);
+    });
   }
 
   /** Deletes the copy and stops its thread. The next use gets new ones. */
@@ -163,7 +168,9 @@ export class FileCopy {
       if (block === 0) {
         stamp(content, viewOf(state.read(0)).getUint32(HEADER.changeCounter));
       }
-      if (crc32(content, block) !== state.checksumOf(block)) return false;
+      if (crc32(content, block) === state.checksumOf(block)) continue;
+      this.#directory.onDamage?.(damaged(this.file, block * BLOCK_BYTES));
+      return false;
     }
     return true;
   }

@@ -43,7 +43,7 @@ export class CacheDirectory {
   readonly path: string;
   readonly clock: Clock;
   readonly files: Set<CacheFile> = new Set();
-  /** Called once for each state file that turns out to be damaged. */
+  /** Called once for each file that turns out to be damaged. */
   onDamage: ((error: RaftError) => void) | undefined;
   #isOpen = false;
   #removals: Promise<void> | undefined;
@@ -391,7 +391,7 @@ function* blocksIn(
   }
 }
 
-function damaged({ path }: CacheFile, offset: number): RaftError {
+export function damaged({ path }: CacheFile, offset: number): RaftError {
   return new RaftError(
     "corrupt",
     `Cannot read "${path}": the disk or another program has changed it. ${CACHE_ADVICE}`,

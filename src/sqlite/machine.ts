@@ -115,7 +115,9 @@ export class SqliteMachine
       cache: {
         scrub: (signal, onDamage) => {
           this.#directory.onDamage = onDamage;
-          scrub(this, { clock, signal });
+          for (const file of [this, ...this.#copies]) {
+            scrub(this, (...range) => file.check(...range), { clock, signal });
+          }
         },
         isDamaged: () => this.#state?.damage !== undefined,
         createTwin: () =>
@@ -189,6 +191,16 @@ export class SqliteMachine
       return this.#lookups.run(statement);
     } catch (error) {
       return { error };
+    }
+  }
+
+  /** Throws if the state file is gone, or one of these blocks is damaged. */
+  async check(first: number, count: number): Promise<void> {
+    await this.state.prefetch(first);
+    const { state, state: { blockCount } } = this;
+    state.guard(state.file.confirm);
+    if (first < blockCount) {
+      state.read(first, Math.min(count, blockCount - first));
     }
   }
 

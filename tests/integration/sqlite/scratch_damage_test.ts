@@ -1,6 +1,12 @@
 /** Tests that damage to the scratch copy stays there. */
 import { assert, assertEquals } from "@std/assert";
-import { closeSync, openSync, readFileSync, writeSync } from "node:fs";
+import {
+  closeSync,
+  existsSync,
+  openSync,
+  readFileSync,
+  writeSync,
+} from "node:fs";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import { describe, it } from "node:test";
@@ -11,6 +17,7 @@ import { scaled } from "../../support/effort.ts";
 import { present } from "../../support/present.ts";
 import { type Draw, drawFrom } from "../../support/random.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
+import { until } from "../../support/waiting.ts";
 import { type InlineMember, openInline } from "./inline_member.ts";
 import { assertValues, cacheFile, openThree } from "./members.ts";
 
@@ -150,6 +157,23 @@ describe("A changed byte in the scratch copy", () => {
     }
     for (const db of three.all) await assertValues(db, ["intact", 6]);
   });
+});
+
+describe("The background check", () => {
+  for (const pattern of [SCRATCH, /^reader.*db$/]) {
+    it(`replaces a copy whose damage no write has touched: ${pattern}`, async () => {
+      await using member = await openWithRows(4_096);
+      const { db, directory } = member;
+      const read = () => db.all("SELECT body FROM t", [], { arrays: true });
+      await read();
+      const path = cacheFile(directory, pattern);
+      flip(path, readFileSync(path).lastIndexOf("row 59"), 1);
+      await until(() => !existsSync(path));
+      await db.exec("CREATE TABLE u AS SELECT body FROM t");
+      assertEquals((await read()).flat(), ROWS);
+      await assertValues(db, ROWS, "SELECT * FROM u");
+    });
+  }
 });
 
 describe("An intact scratch copy", () => {
