@@ -54,6 +54,7 @@ const OUTLINE: Outline<MachineInternals> = {
     preparePurge: true,
   },
   sql: { access: true },
+  cache: { createTwin: true, isDamaged: true, scrub: true },
 };
 
 /** Lists the members of an object, and those of its capabilities. */
