@@ -1,5 +1,5 @@
 /**
- * Limits the calls in one message to a thread or to the leader.
+ * Limits the calls in one message to a thread or to the leader, by size and time.
  *
  * @module
  */
@@ -8,6 +8,14 @@ import type { Statement } from "./statements.ts";
 
 const MAX_CALLS = 256;
 export const MAX_BATCH_BYTES: number = 512 << 10;
+/** A series of calls ends after the one that exceeds this time. */
+export const SLICE_MS = 20;
+
+/** Returns a function that is true for the next {@linkcode SLICE_MS}. */
+export function startSlice(now: () => number): () => boolean {
+  const endsAt = now() + SLICE_MS;
+  return () => now() < endsAt;
+}
 
 /**
  * Returns the first calls, up to one that has no statements. Only a batch of one

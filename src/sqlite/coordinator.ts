@@ -12,6 +12,7 @@ import type { RaftGroup } from "../host/raft_group.ts";
 import type { Clock } from "../util/clock.ts";
 import { isObject } from "../util/is_object.ts";
 import { noop } from "../util/tasks.ts";
+import { Ticker } from "../util/timers.ts";
 import { isInstance } from "../util/realm.ts";
 import type { Part } from "../codec/sqlite_format.ts";
 import type { SqliteMachine } from "./machine.ts";
@@ -43,6 +44,7 @@ export interface ForwardedBatch {
 
 /** How long a member waits for the leader before it retries or runs locally. */
 const RESPONSE_TIMEOUT_MS = 1_000;
+const RENEW_MS = 200;
 
 const VALUE = z.custom<SqlValue>((value: unknown) =>
   isInstance(value, Uint8Array) || !isObject(value)
@@ -112,18 +114,22 @@ export class Coordinator {
     return this.#leader === this.#group.id;
   }
 
-  /** Resolves with true when it is this member's turn, or with false to try again. */
-  async claimTurn(turnMs: number): Promise<boolean> {
-    const member = this.#group.id;
-    if (this.isLeader) return await this.#grant(member, turnMs) !== null;
-    return await this.#ask({ member, turnMs }, () => false);
-  }
-
-  /** Restarts the timer of this member's turn, if it has one. */
-  renewTurn(): void {
-    const renews = this.#group.id;
-    if (this.isLeader) this.#turns.extend(renews);
-    else this.#send({ renews }, noop);
+  /** Runs `work` in this member's turn. Skips it if the claim must be repeated. */
+  async inTurn(turnMs: number, work: () => Promise<void>): Promise<void> {
+    const [member, clock] = [this.#group.id, this.#clock];
+    const onTick = () => {
+      if (this.isLeader) this.#turns.extend(member);
+      else this.#send({ renews: member }, noop);
+    };
+    const renewals = new Ticker({ clock, tickMs: RENEW_MS, onTick }).start();
+    try {
+      const isGranted = this.isLeader
+        ? await this.#grant(member, turnMs) !== null
+        : await this.#ask({ member, turnMs }, () => false);
+      if (isGranted) await work();
+    } finally {
+      renewals.stop();
+    }
   }
 
   /** Resolves when the batch's receipt has arrived, or is no longer expected. */
@@ -132,8 +138,17 @@ export class Coordinator {
     await this.#ask(batch, () => receipt()?.batch === batch.id);
   }
 
-  /** Waits for `isMet`, giving up on a timeout, a leader change or a stop. */
-  async #until(isMet: () => boolean): Promise<boolean> {
+  /**
+   * The leader responds with its version. Waits for that version or for `isDone`,
+   * and gives up on a timeout, a leader change or a stop.
+   */
+  async #ask(request: object, isDone: () => boolean): Promise<boolean> {
+    let version = Infinity;
+    this.#send(request, (response) => {
+      if (typeof response === "number") version = response;
+      this.#wake();
+    });
+    const isMet = () => isDone() || this.#machine.summary.version >= version;
     const leader = this.#leader;
     let isLate = false;
     const timer = this.#clock.setTimer(() => {
@@ -147,18 +162,6 @@ export class Coordinator {
     }
     this.#clock.clearTimer(timer);
     return isMet();
-  }
-
-  /** The leader responds with its version, which this member then waits for. */
-  #ask(request: object, isDone: () => boolean): Promise<boolean> {
-    let version = Infinity;
-    this.#send(request, (response) => {
-      if (typeof response === "number") version = response;
-      this.#wake();
-    });
-    return this.#until(() =>
-      isDone() || this.#machine.summary.version >= version
-    );
   }
 
   #send(request: object, receive: (response: unknown) => void): void {

@@ -19,7 +19,6 @@ import {
   type CacheDirectory,
   type CacheFile,
   damaged,
-  pause,
   PREFETCH_BLOCKS,
   type StateFile,
 } from "./files.ts";
@@ -47,9 +46,8 @@ export class FileCopy {
   /** Makes the next refresh drop the statements that were prepared before. */
   hasOldSchema = false;
   protected readonly source: CopySource;
-  readonly #directory: CacheDirectory;
-  readonly #mode: EngineOptions["mode"];
-  readonly #options: CopyOptions;
+  protected readonly directory: CacheDirectory;
+  readonly #options: CopyOptions & Pick<EngineOptions, "mode">;
   #file: CacheFile | undefined;
   #thread: Thread | undefined;
   #isConnected = false;
@@ -61,12 +59,10 @@ export class FileCopy {
   constructor(
     source: CopySource,
     directory: CacheDirectory,
-    mode: EngineOptions["mode"],
-    options: CopyOptions,
+    options: CopyOptions & Pick<EngineOptions, "mode">,
   ) {
     this.source = source;
-    this.#directory = directory;
-    this.#mode = mode;
+    this.directory = directory;
     this.#options = options;
   }
 
@@ -75,7 +71,7 @@ export class FileCopy {
     if (this.#thread === undefined) {
       const { startWorker: start = startWorker, ...options } = this.#options;
       const path = resolveLinks(this.file.path);
-      this.#thread = new Thread(start({ ...options, mode: this.#mode, path }));
+      this.#thread = new Thread(start({ ...options, path }));
     }
     this.#isConnected = true;
     return this.#thread;
@@ -108,7 +104,7 @@ export class FileCopy {
     timeoutMs: number,
     signal?: AbortSignal,
   ): Promise<T | undefined> {
-    const { clock } = this.#directory;
+    const { clock } = this.directory;
     try {
       await within(work.catch(noop), timeoutMs + GRACE_MS, { clock, signal });
     } catch {
@@ -141,12 +137,8 @@ export class FileCopy {
   }
 
   protected get file(): CacheFile {
-    const kind = this.#mode === "read" ? "reader" : "scratch";
-    return this.#file ??= this.#directory.create(kind);
-  }
-
-  protected pause(): Promise<void> {
-    return pause(this.#directory.clock);
+    const kind = this.#options.mode === "read" ? "reader" : "scratch";
+    return this.#file ??= this.directory.create(kind);
   }
 
   protected markCurrent(): void {
@@ -169,7 +161,7 @@ export class FileCopy {
         stamp(content, viewOf(state.read(0)).getUint32(HEADER.changeCounter));
       }
       if (crc32(content, block) === state.checksumOf(block)) continue;
-      this.#directory.onDamage?.(damaged(this.file, block * BLOCK_BYTES));
+      this.directory.onDamage?.(damaged(this.file, block * BLOCK_BYTES));
       return false;
     }
     return true;
@@ -177,10 +169,11 @@ export class FileCopy {
 
   async #refresh(): Promise<void> {
     const { source } = this;
+    const isWriter = this.#options.mode === "write";
     if (this.#thread?.hasEnded) this.discard();
     while (source.isApplying || !this.#isCurrent) {
       // A writer holds an exclusive lock, so it would keep its cached pages.
-      if (this.#isConnected && (this.#mode === "write" || this.hasOldSchema)) {
+      if (this.#isConnected && (isWriter || this.hasOldSchema)) {
         this.#isConnected = this.hasOldSchema = false;
         await this.#thread?.call("disconnect");
       } else if (source.isApplying || !this.#copySome()) {
@@ -217,9 +210,8 @@ export class FileCopy {
 
   #copy(first: number, count: number): void {
     const bytes = this.source.state.read(first, count);
-    if (first === 0) {
-      viewOf(bytes).setUint16(HEADER.journalMode, JOURNAL_MODE[this.#mode]);
-    }
+    const mode = JOURNAL_MODE[this.#options.mode];
+    if (first === 0) viewOf(bytes).setUint16(HEADER.journalMode, mode);
     this.file.write(first * BLOCK_BYTES, bytes);
   }
 }

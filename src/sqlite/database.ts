@@ -10,13 +10,13 @@ import { messageOf, RaftError } from "../contracts/errors.ts";
 import { READ_OPTIONS, WAIT_OPTIONS } from "../host/calls/call_options.ts";
 import type { WaitOptions } from "../host/options.ts";
 import { noop } from "../util/tasks.ts";
-import { sleep } from "../util/timers.ts";
+import { within } from "../util/timers.ts";
 import type { RawResult } from "./connection.ts";
 import type { SqliteGroup } from "./coordinator.ts";
 import type { SqliteMachine } from "./machine.ts";
 import { SqlReader } from "./reader.ts";
 import { Scope } from "./scope.ts";
-import { createSqlAccess, migrate } from "./scripts.ts";
+import { createSqlAccess, migrate, withLongTimeout } from "./scripts.ts";
 import { SqlError, withCallerStack } from "./sql_error.ts";
 import {
   type Extent,
@@ -42,8 +42,6 @@ import {
   type WriterSettings,
 } from "./writer.ts";
 
-/** Default timeout of the calls that can rewrite the whole database. */
-export const LONG_TIMEOUT_MS = 600_000;
 const DRAIN_MS = 1_000;
 
 const WRITE = { ...WAIT_OPTIONS, foreignKeys: z.boolean() };
@@ -267,19 +265,13 @@ class MemberDatabase extends Handle implements Database {
 
   async close(): Promise<void> {
     const { clock, group, writer } = this.#context;
-    const drained = new AbortController();
-    writer.drain().then(() => drained.abort());
-    await sleep(DRAIN_MS, { clock, signal: drained.signal });
+    await within(writer.drain(), DRAIN_MS, { clock }).catch(noop);
     await group.stop();
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
   }
-}
-
-function withLongTimeout(options: ExecOptions): ExecOptions {
-  return { ...options, timeoutMs: options.timeoutMs ?? LONG_TIMEOUT_MS };
 }
 
 function toRunResult<T>(

@@ -7,18 +7,13 @@
  * @module
  */
 import { closeSync, openSync } from "node:fs";
-import { dirname } from "node:path";
-import {
-  type FileCheck,
-  pinFile,
-  watchFolders,
-} from "../../storage/node/file_guard.ts";
+import { type FileCheck, pinFile } from "../../storage/node/file_guard.ts";
 import { BLOCK_BYTES } from "../codec/sqlite_blocks.ts";
 import { messageOf } from "../contracts/errors.ts";
 import type { SqlOutput } from "../contracts/sql_access.ts";
 import { viewOf } from "../util/bytes.ts";
 import type { Rules } from "./authorizer.ts";
-import { estimateBytes } from "./batches.ts";
+import { estimateBytes, startSlice } from "./batches.ts";
 import {
   Connection,
   type ConnectionOptions,
@@ -50,8 +45,8 @@ export type ForwardedReply =
   | readonly RawResult[]
   | Pick<SqlError, "errcode" | "message">;
 
-/** A job that has several calls returns after the one that exceeds this time. */
-export const SLICE_MS = 20;
+/** The options, with the function that the module in `setup` exports. */
+type LoadedOptions = Omit<EngineOptions, "setup"> & ConnectionOptions;
 
 const WAL = {
   pageSize: 8,
@@ -61,7 +56,7 @@ const WAL = {
 } as const;
 
 export class Engine {
-  readonly #options: Omit<EngineOptions, "setup"> & ConnectionOptions;
+  readonly #options: LoadedOptions;
   readonly #now: () => number;
   #opened: Connection | undefined;
   /** Checks that the WAL that is read here is the one that SQLite writes. */
@@ -69,10 +64,7 @@ export class Engine {
   /** SQLite changes the WAL's salts on the first write after a checkpoint. */
   #salts: bigint | undefined;
 
-  private constructor(
-    options: Omit<EngineOptions, "setup"> & ConnectionOptions,
-    now: () => number,
-  ) {
+  private constructor(options: LoadedOptions, now: () => number) {
     this.#options = options;
     this.#now = now;
   }
@@ -125,7 +117,7 @@ export class Engine {
     writes: readonly (readonly Statement[])[],
     maxBytes: number,
   ): ForwardedReply[] {
-    const [connection, hasTime] = [this.#connection, this.#startSlice()];
+    const [connection, hasTime] = [this.#connection, startSlice(this.#now)];
     const replies: ForwardedReply[] = [];
     const reserve = (reply: ForwardedReply) => {
       maxBytes -= estimateBytes(reply);
@@ -259,8 +251,7 @@ export class Engine {
     if (mode === "read") return connection;
     // SQLite creates the WAL of a new database at the first read.
     connection.control("PRAGMA schema_version");
-    const confirm = pinFile(`${path}-wal`, { advice: CACHE_ADVICE });
-    this.#checkWal = watchFolders([dirname(path)], confirm);
+    this.#checkWal = pinFile(`${path}-wal`, { advice: CACHE_ADVICE });
     return connection;
   }
 
@@ -273,7 +264,7 @@ export class Engine {
   }
 
   #runSlice<T>(calls: readonly T[], run: (call: T) => unknown): PlainOutcome[] {
-    const hasTime = this.#startSlice();
+    const hasTime = startSlice(this.#now);
     const outcomes: PlainOutcome[] = [];
     for (const call of calls) {
       try {
@@ -284,11 +275,6 @@ export class Engine {
       if (!hasTime()) break;
     }
     return outcomes;
-  }
-
-  #startSlice(): () => boolean {
-    const endsAt = this.#now() + SLICE_MS;
-    return () => this.#now() < endsAt;
   }
 }
 

@@ -134,12 +134,19 @@ export class CacheFile {
    * Yields to the event loop before a range is read. A large file may have been
    * evicted from the page cache, so the range is read ahead meanwhile.
    */
-  prefetch(position: number, length: number): Promise<void> {
+  async prefetch(position: number, length: number): Promise<void> {
     const { size } = this;
     if (size <= FLUSH_BYTES || position >= size) {
-      return pause(this.#directory.clock);
+      return await pause(this.#directory.clock);
     }
-    return this.#load(position, length);
+    try {
+      // The read may outlast `close`, so it needs its own descriptor.
+      const handle = await fs.promises.open(this.path, "r");
+      await handle.read(new Uint8Array(length), 0, length, position)
+        .finally(() => handle.close());
+    } catch {
+      // Reading ahead is only an optimization.
+    }
   }
 
   write(position: number, bytes: Uint8Array): void {
@@ -152,11 +159,8 @@ export class CacheFile {
 
   /** Writes at the end, and returns a function that reads the bytes back. */
   append(bytes: Uint8Array): () => Uint8Array {
-    const [position, length, checksum] = [
-      this.size,
-      bytes.length,
-      crc32(bytes),
-    ];
+    const position = this.size;
+    const [length, checksum] = [bytes.length, crc32(bytes)];
     this.write(position, bytes);
     return () => {
       const stored = this.read(position, length);
@@ -177,7 +181,13 @@ export class CacheFile {
   }
 
   release(): void {
-    if (--this.#userCount === 0) this.#delete();
+    if (--this.#userCount !== 0 || !this.#directory.files.has(this)) return;
+    try {
+      this.close();
+      this.#directory.remove(this.path);
+    } catch {
+      // The file is deleted later along with its directory.
+    }
   }
 
   close(): void {
@@ -200,27 +210,6 @@ export class CacheFile {
         fs.close(this.#descriptor, () => {});
       }
     });
-  }
-
-  /** Opens its own descriptor, because the read may outlast `close`. */
-  async #load(position: number, length: number): Promise<void> {
-    try {
-      const handle = await fs.promises.open(this.path, "r");
-      await handle.read(new Uint8Array(length), 0, length, position)
-        .finally(() => handle.close());
-    } catch {
-      // Reading ahead is only an optimization.
-    }
-  }
-
-  #delete(): void {
-    if (!this.#directory.files.has(this)) return;
-    try {
-      this.close();
-      this.#directory.remove(this.path);
-    } catch {
-      // The file is deleted later along with its directory.
-    }
   }
 
   /** Throws after `close`, when the descriptor may have been reused. */

@@ -65,7 +65,7 @@ export class ForeignKeys {
   #mustCheck: boolean;
   /** Violations that are not this transaction's fault, as in an imported file. */
   readonly #oldOrphans: [table: unknown, rootPage: unknown, Orphans][] = [];
-  /** The root pages of the tables that need no scan, which would block the member. */
+  /** The root pages of the tables that need no scan, which would delay other writes. */
   #unaffected: Map<unknown, unknown> | undefined;
   /** The root pages of the scanned tables that still have their rowids. */
   readonly #kept = new Set<unknown>();

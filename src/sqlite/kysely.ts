@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { LONG_TIMEOUT_MS } from "./database.ts";
+import { LONG_TIMEOUT_MS } from "./scripts.ts";
 import { SqlError, SQLITE } from "./sql_error.ts";
 import { isQuery } from "./statements.ts";
 import type { SqlValue, Transaction, TransactionOptions } from "./types.ts";

@@ -103,12 +103,10 @@ export class SqliteMachine
   #purgedVersion = 0;
 
   constructor({ clock, directory, ...options }: MachineOptions) {
-    this.#directory = new CacheDirectory(
-      join(directory, "sqlite-cache"),
-      clock,
-    );
-    this.reader = new FileCopy(this, this.#directory, "read", options);
-    this.scratch = new Scratch(this, this.#directory, "write", options);
+    const cache = new CacheDirectory(join(directory, "sqlite-cache"), clock);
+    this.#directory = cache;
+    this.reader = new FileCopy(this, cache, { ...options, mode: "read" });
+    this.scratch = new Scratch(this, cache, { ...options, mode: "write" });
     this.#copies = [this.reader, this.scratch];
     setInternals(this, {
       copiesBytes: true,
@@ -120,8 +118,7 @@ export class SqliteMachine
           }
         },
         isDamaged: () => this.#state?.damage !== undefined,
-        createTwin: () =>
-          new SqliteMachine({ clock, directory: this.#directory.path }),
+        createTwin: () => new SqliteMachine({ clock, directory: cache.path }),
       },
       sql: { access: () => this.sqlAccess },
       erasure: {

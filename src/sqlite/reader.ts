@@ -16,7 +16,7 @@ import type { FileCopy } from "./copy.ts";
 import { fromPlain, type SqlOutcome } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
 
-interface Settings {
+export interface ReaderSettings {
   readonly clock: Clock;
   readonly timeoutMs: number;
 }
@@ -31,12 +31,12 @@ const ACTION = "Cannot run the query";
 export class SqlReader {
   readonly #group: SqliteGroup;
   readonly #copy: FileCopy;
-  readonly #settings: Settings;
+  readonly #settings: ReaderSettings;
   /** The queries whose callers are waiting, oldest first. */
   readonly #queries = new Set<Query>();
   #isRunning = false;
 
-  constructor(group: SqliteGroup, copy: FileCopy, settings: Settings) {
+  constructor(group: SqliteGroup, copy: FileCopy, settings: ReaderSettings) {
     this.#group = group;
     this.#copy = copy;
     this.#settings = settings;
@@ -70,12 +70,8 @@ export class SqlReader {
         "timeout",
         `${ACTION}: it or an earlier query has run for longer than timeoutMs`,
       );
-    return within(
-      query.promise,
-      deadline - clock.now(),
-      { clock, signal },
-      late,
-    )
+    const leftMs = deadline - clock.now();
+    return within(query.promise, leftMs, { clock, signal }, late)
       .finally(() => this.#queries.delete(query));
   }
 
@@ -98,12 +94,10 @@ export class SqlReader {
   async #answer(batch: readonly Query[]): Promise<void> {
     const { clock, timeoutMs } = this.#settings;
     const queries = batch.filter((query) => this.#queries.has(query));
+    const statements = queries.map(({ statement }) => statement);
     const deadline = Math.max(...queries.map((query) => query.deadline));
     const outcomes = await this.#copy.limit(
-      this.#copy.thread.call(
-        "query",
-        queries.map(({ statement }) => statement),
-      ),
+      this.#copy.thread.call("query", statements),
       Math.max(timeoutMs, deadline - clock.now()),
     );
     outcomes?.forEach((outcome, at) =>

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { noop } from "../util/tasks.ts";
+import { serialQueue } from "../util/tasks.ts";
 import type { RawResult } from "./connection.ts";
 import type { Rules } from "./authorizer.ts";
 import { SqlError, SQLITE } from "./sql_error.ts";
@@ -20,7 +20,7 @@ export class Scope {
   readonly #caller: Caller;
   readonly #parent: Scope | undefined;
   /** Savepoints form a stack, so everything else waits for a nested transaction. */
-  #queue: Promise<void> = Promise.resolve();
+  readonly #queue = serialQueue();
   #hasEnded = false;
 
   constructor(thread: Thread, caller: Caller, parent?: Scope) {
@@ -80,11 +80,10 @@ export class Scope {
   }
 
   #enqueue<T>(step: () => T | Promise<T>): Promise<T> {
-    const result = this.#queue.then(() => {
+    const result = this.#queue(() => {
       this.#check();
       return step();
     });
-    this.#queue = result.then(noop, noop);
     // Return a derived promise, so that the runtime still reports unhandled
     // rejections.
     return result.then();

@@ -11,6 +11,7 @@ import {
   RUN_BLOCKS,
 } from "../codec/sqlite_blocks.ts";
 import { FileCopy, stamp } from "./copy.ts";
+import { pause } from "./files.ts";
 import type { Thread } from "./thread.ts";
 
 /** What a round has done to the copy. */
@@ -109,7 +110,7 @@ export class Scratch extends FileCopy {
       if (block >= 0 && block < oldCount && !this.isIntact(block, 1)) {
         return true;
       }
-      if ((at + 1) % RUN_BLOCKS === 0) await this.pause();
+      if ((at + 1) % RUN_BLOCKS === 0) await pause(this.directory.clock);
     }
     return false;
   }

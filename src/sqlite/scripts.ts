@@ -13,8 +13,13 @@ import { bind, split, type Statement } from "./statements.ts";
 import type { ExecOptions } from "./types.ts";
 import type { Context } from "./writer.ts";
 
-const TIMEOUT_MS = 600_000;
+/** Default timeout of the calls that can rewrite the whole database. */
+export const LONG_TIMEOUT_MS = 600_000;
 const QUERY = /^(?:select|with|values|explain|pragma)\b/i;
+
+export function withLongTimeout(options: ExecOptions): ExecOptions {
+  return { ...options, timeoutMs: options.timeoutMs ?? LONG_TIMEOUT_MS };
+}
 
 /** See `migrate` of `Database`. */
 export async function migrate(
@@ -60,7 +65,7 @@ export function createSqlAccess({ reader, writer }: Context): SqlAccess {
     runScript: (text, signal) =>
       writer.isolate((thread) => thread.call("runScript", text), {
         signal,
-        timeoutMs: TIMEOUT_MS,
+        timeoutMs: LONG_TIMEOUT_MS,
       }),
   };
 }

@@ -23,29 +23,32 @@ import { runDetached } from "../util/async_context.ts";
 import type { Clock } from "../util/clock.ts";
 import { uniqueInteger } from "../util/random.ts";
 import { noop } from "../util/tasks.ts";
-import { Ticker } from "../util/timers.ts";
-import { estimateBytes, MAX_BATCH_BYTES, takeBatch } from "./batches.ts";
+import {
+  estimateBytes,
+  MAX_BATCH_BYTES,
+  SLICE_MS,
+  startSlice,
+  takeBatch,
+} from "./batches.ts";
 import {
   Coordinator,
   type ForwardedBatch,
   type SqliteGroup,
 } from "./coordinator.ts";
 import { DeadlockGuard } from "./deadlock_guard.ts";
-import { type ForwardedReply, SLICE_MS } from "./engine.ts";
+import type { ForwardedReply } from "./engine.ts";
 import { closedError, pause } from "./files.ts";
 import { BLOCK_BYTES } from "../codec/sqlite_blocks.ts";
 import type { Part, Receipt } from "../codec/sqlite_format.ts";
 import type { SqliteMachine } from "./machine.ts";
-import type { SqlReader } from "./reader.ts";
+import type { ReaderSettings, SqlReader } from "./reader.ts";
 import type { Changes } from "./scratch.ts";
 import { fromPlain, type SqlOutcome } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
 import type { Thread } from "./thread.ts";
 import type { TransactionOptions } from "./types.ts";
 
-export interface WriterSettings {
-  readonly clock: Clock;
-  readonly timeoutMs: number;
+export interface WriterSettings extends ReaderSettings {
   /** How long a turn lasts after its last renewal. */
   readonly turnMs: number;
   /** Size limit per entry, applied separately to blocks and to results. */
@@ -87,7 +90,6 @@ interface WriteCall extends Caller {
 }
 
 const ACTION = "Cannot write to the database";
-const RENEW_MS = 200;
 export const MAX_CALLS = 65_536;
 
 export class Writer {
@@ -248,32 +250,22 @@ export class Writer {
     const isStopped = this.#failIfStopped();
     await this.#runReadOnly();
     if (isStopped || !this.#coordinator.isLeader) {
-      this.#respond([...this.#batches.keys()]);
+      this.#respond();
       if (await this.#forward()) return;
     }
     if (this.#batches.size === 0 && this.#waiting().next().done) return;
     const { scratch } = this.#machine;
     // The first copy of a large database is no reason to hold up the others.
     await scratch.use(noop);
-    const onTick = () => this.#coordinator.renewTurn();
-    const renewals = new Ticker({
-      clock: this.#clock,
-      tickMs: RENEW_MS,
-      onTick,
-    });
-    try {
-      renewals.start();
-      const turnMs = this.#settings.turnMs + this.#extraTurnMs;
-      if (!await this.#coordinator.claimTurn(turnMs)) return;
+    const turnMs = this.#settings.turnMs + this.#extraTurnMs;
+    await this.#coordinator.inTurn(turnMs, async () => {
       const startedAt = this.#clock.now();
       const isAccepted = await scratch.use(() => this.#round());
       const roundMs = this.#clock.now() - startedAt;
       this.#extraTurnMs = isAccepted || !scratch.version ? 0 : 2 * roundMs;
       if (!isAccepted) this.#failUnrepeatable();
       this.#outcomes.clear();
-    } finally {
-      renewals.stop();
-    }
+    });
   }
 
   /** The writes that the current round has not run, oldest first. */
@@ -284,11 +276,11 @@ export class Writer {
 
   /** Read-only transactions have passed a barrier, so they need no round. */
   async #runReadOnly(): Promise<void> {
-    const hasTime = this.#startSlice();
+    const hasTime = startSlice(() => this.#clock.now());
     // Members that get no receipt take turns instead.
     const decline = () => {
       this.#declinesBatches = true;
-      this.#respond([...this.#batches.keys()]);
+      this.#respond();
     };
     for (const call of this.#readOnlyCalls) {
       const timer = this.#clock.setTimer(decline, SLICE_MS);
@@ -338,13 +330,13 @@ export class Writer {
     const receipt = this.#machine.summary.receipts.get(this.#group.id);
     if (!this.#forwarded || receipt?.batch !== this.#forwarded.id) return false;
     const { calls } = this.#forwarded;
-    const isPurged = receipt.results.length === 0;
-    if (isPurged) {
-      const why = "a purge has removed the result";
-      this.#fail(calls, notWritten("sessionExpired", why));
-    }
     this.#forwarded = undefined;
-    if (isPurged) return false;
+    if (receipt.results.length === 0) {
+      const why = "a purge has removed the result";
+      const error = withOutcome(notWritten("sessionExpired", why), "unknown");
+      for (const call of calls) call.settle({ error });
+      return false;
+    }
     const replies = decodeOwnCbor(receipt.results) as ForwardedReply[];
     for (const [at, reply] of replies.entries()) {
       const outcome = "errcode" in reply ? fromPlain(reply) : { value: reply };
@@ -388,7 +380,7 @@ export class Writer {
   /** Runs this member's share of a round. Returns true if others may join it. */
   async #runCalls(): Promise<boolean> {
     const { scratch } = this.#machine;
-    const hasTime = this.#startSlice();
+    const hasTime = startSlice(() => this.#clock.now());
     do {
       const [first] = this.#waiting();
       if (first === undefined) break;
@@ -433,9 +425,8 @@ export class Writer {
       timeLeftMs: deadline - now,
     }));
     const job = this.#machine.scratch.thread.call("write", writes);
-    for (
-      const [at, outcome] of (await this.#limit(job, calls) ?? []).entries()
-    ) {
+    const outcomes = await this.#limit(job, calls) ?? [];
+    for (const [at, outcome] of outcomes.entries()) {
       const call = calls[at] as WriteCall;
       if (this.#clock.now() > call.deadline) {
         this.#fail([call], this.#timeoutError());
@@ -510,7 +501,7 @@ export class Writer {
         const calls = [...this.#outcomes.keys()];
         if (!isLast || error.outcome === "notAppended") this.#outcomes.clear();
         this.#fail(calls, error);
-        this.#respond([...this.#batches.keys()]);
+        this.#respond();
         return false;
       }
     }
@@ -529,7 +520,7 @@ export class Writer {
   #abandon(cause: unknown): void {
     this.#outcomes.clear();
     this.#committing = [];
-    this.#respond([...this.#batches.keys()]);
+    this.#respond();
     if (this.#failIfStopped()) return;
     const message = `${ACTION}: ${messageOf(cause)}`;
     this.#fail(this.#calls, new RaftError("storageFailed", message, { cause }));
@@ -554,7 +545,7 @@ export class Writer {
     }
   }
 
-  #respond(batches: readonly ForwardedBatch[]): void {
+  #respond(batches = [...this.#batches.keys()]): void {
     for (const batch of batches) {
       this.#batches.get(batch)?.();
       this.#batches.delete(batch);
@@ -569,12 +560,6 @@ export class Writer {
         "; ",
       ),
     );
-  }
-
-  /** Returns a function that is true for the next {@linkcode SLICE_MS}. */
-  #startSlice(): () => boolean {
-    const endsAt = this.#clock.now() + SLICE_MS;
-    return () => this.#clock.now() < endsAt;
   }
 
   #newId(): number {

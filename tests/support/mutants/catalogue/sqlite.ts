@@ -226,7 +226,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     what: "the leader loses its turn during a slow callback",
     tests: ["tests/integration/sqlite/slow_test.ts"],
     patches: [{
-      find: `if (this.isLeader) this.#turns.extend(renews);`,
+      find: `if (this.isLeader) this.#turns.extend(member);`,
       replace: `if (this.isLeader) return;`,
     }],
   },
