@@ -190,7 +190,8 @@ export type RaftErrorCode =
   // Storage.
   /**
    * The storage failed, and the host's members have stopped. Repair the disk,
-   * then stop and restart the host.
+   * then stop and restart the host. If only a cache file or a thread of replicated
+   * SQLite has failed, the member replaces it and continues.
    */
   | "storageFailed"
   /**

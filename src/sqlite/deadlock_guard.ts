@@ -25,7 +25,11 @@ export class DeadlockGuard<Call> {
 
   /** Explains why calls are not finishing. */
   get reasons(): string[] {
-    return this.#blocked ? [`a transaction is still open. ${ADVICE}`] : [];
+    return this.#blocked
+      ? [
+        `a transaction is still open. If it is slow, raise its timeoutMs. ${ADVICE}`,
+      ]
+      : [];
   }
 
   add(call: Call): void {

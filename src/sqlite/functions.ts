@@ -1,6 +1,6 @@
 /**
  * Wraps user-defined SQL functions, so that large integers reach them as bigints
- * and their errors reach the caller unchanged.
+ * and the caller gets their errors instead of SQLite's.
  *
  * The wrapper signals an error by returning an object, an invalid result that
  * fails the statement on every runtime.
@@ -8,6 +8,8 @@
  * @module
  */
 import type { DatabaseSync } from "node:sqlite";
+import { messageOf } from "../contracts/errors.ts";
+import { isInstance } from "../util/realm.ts";
 import type { SqlFunctions } from "./types.ts";
 
 type Callback = (...values: unknown[]) => unknown;
@@ -40,7 +42,8 @@ export function guardFunctions(
           "Cannot return the integer from an SQL function: it does not fit in 64 bits",
         );
       } catch (error) {
-        onError(error);
+        // Another value might not survive the message to the member's thread.
+        onError(isInstance(error, Error) ? error : new Error(messageOf(error)));
         return {};
       }
     };

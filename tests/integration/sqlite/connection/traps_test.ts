@@ -209,6 +209,7 @@ describe("A statement", () => {
       setup: setupModule((connection) => {
         const check = (value: unknown) => {
           if (value === 2) throw new URIError();
+          if (value === 9) throw { check };
           return Number(value);
         };
         connection.function("scalar", check);
@@ -233,7 +234,11 @@ describe("A statement", () => {
       await assertRejects(() => db.all(select), URIError);
       await assertRejects(() => db.run(`INSERT INTO t ${select}`), URIError);
     }
-    await db.run("INSERT INTO t VALUES (scalar(4))");
+    // A value that cannot leave the thread fails only its own call.
+    await Promise.all([
+      assertRejects(() => db.run("SELECT scalar(9)")),
+      db.run("INSERT INTO t VALUES (scalar(4))"),
+    ]);
     await assertValues(db, [1, 2, 3, 4]);
   });
 
