@@ -253,19 +253,23 @@ describe("automatic snapshots", () => {
 
   it("leave at most `snapshots.bytes` of old entries in the log, or the size of the snapshot if it is larger", async () => {
     const cases = [
-      { machine: new SmallJournal(), kept: 40_000 },
-      { machine: new Journal(), kept: 190_000 },
+      { machine: new SmallJournal(), limit: 50_000 },
+      { machine: new Journal(), limit: 200_000 },
     ];
-    for (const { machine, kept } of cases) {
+    for (const { machine, limit } of cases) {
       await withWorld(1, async (world) => {
         const options = { snapshots: { bytes: 50_000 } };
         const member = await world.member(1, machine, options);
         await world.leader([member]);
         await write(world, member, lines("a", 20, 10_000));
         await world.value(member.snapshot());
-        await world.settle();
+        // Until that snapshot, a lower limit applied.
+        await write(world, member, lines("b", 8, 10_000));
+        await world.advance(200);
         const { firstIndex, logBytes } = member.status();
-        assert(logBytes > kept && logBytes <= kept + 10_000, `${logBytes}`);
+        // The log is trimmed in steps of a sixteenth.
+        const [min, max] = [limit - 10_000, limit * 17 / 16];
+        assert(logBytes > min && logBytes <= max, `${logBytes}`);
         await world.crash(1);
         assertEquals((await storedBounds(world.disk(1)))[1], firstIndex);
       });

@@ -5,6 +5,7 @@
  *
  * It needs free disk space of 40 times the database's size. `--log-megabytes N`
  * lowers `snapshots.bytes`, so that a small database behaves like a large one.
+ * `--snapshots 0` skips the waits for automatic snapshots, which take the longest.
  *
  * @module
  */
@@ -44,6 +45,7 @@ class Run {
   readonly excesses: string[] = [];
   readonly #cluster: Cluster;
   readonly #load: Load;
+  readonly #snapshotCount: number;
   /** The members that get calls. */
   readonly #serving = new Set(IDS);
   readonly #peakMemory = new Map<number, number>();
@@ -57,24 +59,26 @@ class Run {
   /** The most that was written during one snapshot or start in this phase. */
   #overlapBytes = 0;
 
-  constructor(cluster: Cluster, load: Load) {
+  constructor(cluster: Cluster, load: Load, snapshotCount: number) {
+    this.#snapshotCount = snapshotCount;
     this.#cluster = cluster;
     this.#load = load;
   }
 
   async run(): Promise<void> {
+    const count = this.#snapshotCount;
     const [leader] = await this.#cluster.byRole();
     await this.#phase("fill", () => this.#load.fill(leader));
     await this.#underLoad(async () => {
-      await this.#phase("update", () => this.#snapshots(2));
+      await this.#phase("update", () => this.#snapshots(count));
       await this.#phase("kill the leader", () => this.#kill(0, 0));
-      await this.#phase("kill a follower for long", () => this.#kill(1, 2));
+      await this.#phase("kill a follower for long", () => this.#kill(1, count));
       await this.#phase("add a member", () => this.#start(NEW_MEMBER));
       await this.#phase("back up", () => this.#backUp(leader));
     });
     await this.#phase("vacuum", () => this.#vacuum(), FACTOR.vacuum);
     await this.#underLoad(() =>
-      this.#phase("update again", () => this.#snapshots(2), FACTOR.vacuum)
+      this.#phase("update again", () => this.#snapshots(count), FACTOR.vacuum)
     );
     await this.#backUp(NEW_MEMBER);
     await this.#checkBackups();
@@ -248,7 +252,8 @@ async function main(
     snapshots: { bytes: logBytes },
     tuning: {},
   });
-  const run = new Run(cluster, new Load(cluster, drawFrom(seed), bytes));
+  const load = new Load(cluster, drawFrom(seed), bytes);
+  const run = new Run(cluster, load, Number(values.snapshots));
   await run.run();
   assertEquals(run.excesses, [], "A member has used too much disk space");
 }
@@ -257,6 +262,7 @@ const { values } = parseArgs({
   options: {
     "log-megabytes": { type: "string" },
     megabytes: { type: "string", default: "1000" },
+    snapshots: { type: "string", default: "2" },
     seed: { type: "string", default: `${Date.now() % 1_000_000}` },
   },
 });
