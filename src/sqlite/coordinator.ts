@@ -12,7 +12,7 @@ import type { RaftGroup } from "../host/raft_group.ts";
 import type { Clock } from "../util/clock.ts";
 import { isObject } from "../util/is_object.ts";
 import { noop } from "../util/tasks.ts";
-import { Ticker } from "../util/timers.ts";
+import { Ticker, within } from "../util/timers.ts";
 import { isInstance } from "../util/realm.ts";
 import type { Part } from "../codec/sqlite_format.ts";
 import type { SqliteMachine } from "./machine.ts";
@@ -123,8 +123,11 @@ export class Coordinator {
     };
     const renewals = new Ticker({ clock, tickMs: RENEW_MS, onTick }).start();
     try {
+      // The wait is limited, because read-only transactions run between claims.
       const isGranted = this.isLeader
-        ? await this.#grant(member, turnMs) !== null
+        ? await within(this.#grant(member, turnMs), RESPONSE_TIMEOUT_MS, {
+          clock,
+        }).catch(() => null) !== null
         : await this.#ask({ member, turnMs }, () => false);
       if (isGranted) await work();
     } finally {

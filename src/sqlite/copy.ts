@@ -96,18 +96,22 @@ export class FileCopy {
   }
 
   /**
-   * Settles like `work`. If that outlasts its callers, it may never end, so this
+   * Settles like `work`. If that outlasts `timeoutMs` and its callers, it may never end, so this
    * discards the copy and resolves with `undefined`.
    */
   async limit<T>(
     work: Promise<T>,
     timeoutMs: number,
+    hasCaller: () => boolean,
     signal?: AbortSignal,
   ): Promise<T | undefined> {
     const { clock } = this.directory;
     try {
       await within(work.catch(noop), timeoutMs + GRACE_MS, { clock, signal });
     } catch {
+      if (hasCaller() && !signal?.aborted) {
+        return await this.limit(work, timeoutMs, hasCaller, signal);
+      }
       this.discard();
       return undefined;
     }
@@ -130,6 +134,8 @@ export class FileCopy {
   discard(): void {
     this.#thread?.stop();
     this.#file?.release();
+    // SQLite leaves the WAL of a deleted database behind.
+    if (this.#file) this.directory.remove(`${this.#file.path}-wal`);
     this.#thread = this.#file = this.version = undefined;
     this.#isConnected = false;
     this.#copiedCount = 0;

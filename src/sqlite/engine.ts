@@ -20,7 +20,7 @@ import {
   type RawResult,
 } from "./connection.ts";
 import { CACHE_ADVICE, readAt } from "./files.ts";
-import { importFile, vacuum } from "./maintenance.ts";
+import { importFile, limitGrowth, vacuum } from "./maintenance.ts";
 import { applyNext, type MigrationList } from "./migrations.ts";
 import { runScript } from "./operator.ts";
 import { type PlainOutcome, SqlError, SQLITE, toPlain } from "./sql_error.ts";
@@ -209,6 +209,7 @@ export class Engine {
     if (connection.failure) throw connection.failure;
     // If the WAL was replaced, the round would succeed but lose its changes.
     this.#checkWal?.();
+    limitGrowth(connection, this.#options.path);
     const [, frameCount] = connection.control("PRAGMA wal_checkpoint(NOOP)");
     const blocks = new Set<number>();
     if (frameCount === 0n) return blocks;
@@ -249,8 +250,8 @@ export class Engine {
     const { mode, path } = this.#options;
     const connection = this.#opened = new Connection(path, mode, this.#options);
     if (mode === "read") return connection;
-    // SQLite creates the WAL of a new database at the first read.
-    connection.control("PRAGMA schema_version");
+    // SQLite creates the WAL of a new database at this first read.
+    limitGrowth(connection, path);
     this.#checkWal = pinFile(`${path}-wal`, { advice: CACHE_ADVICE });
     return connection;
   }

@@ -64,6 +64,8 @@ export class CacheDirectory {
   /** Returns a new, empty file. */
   create(kind: string, mode = 0o600): CacheFile {
     if (!this.#isOpen) throw closedError();
+    // Another program may have deleted the directory.
+    fs.mkdirSync(this.path, { recursive: true, mode: 0o700 });
     // A thread that outlives its member must never find a successor's file.
     const name = `${kind}-${crypto.randomUUID()}.db`;
     return new CacheFile(join(this.path, name), this, mode);

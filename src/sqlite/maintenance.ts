@@ -1,9 +1,9 @@
 /**
- * Operations that rewrite a whole copy of the database.
+ * Operations on a whole copy of the database.
  *
  * @module
  */
-import { existsSync, truncateSync } from "node:fs";
+import fs, { existsSync, truncateSync } from "node:fs";
 import { backup, DatabaseSync } from "node:sqlite";
 import type { Connection } from "./connection.ts";
 import { findDefects } from "./defects.ts";
@@ -23,6 +23,22 @@ export function vacuum(connection: Connection): void {
   for (const [create] of indexes) connection.control(create);
   connection.control("VACUUM");
   for (const [, drop] of indexes) connection.control(drop);
+}
+
+/**
+ * Lets the next round use half of the free disk space, so that an endless insert
+ * fails before Raft's log does. A member could not store a larger round anyway.
+ */
+export function limitGrowth(connection: Connection, path: string): void {
+  const sizes = "SELECT * FROM pragma_page_count, pragma_page_size";
+  const [count = 0, pageBytes = 1] = connection.control(sizes).map(Number);
+  try {
+    const { bavail, bsize } = fs.statfsSync(path);
+    const limit = count + Math.ceil(bavail * bsize / 2 / pageBytes);
+    connection.control(`PRAGMA max_page_count = ${Math.min(limit, 2 ** 31)}`);
+  } catch {
+    // The member reports a disk that it cannot measure as `diskUnmonitored`.
+  }
 }
 
 /** Replaces the empty copy at `target` with an SQLite file. */

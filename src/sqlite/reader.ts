@@ -23,7 +23,6 @@ export interface ReaderSettings {
 
 interface Query extends PromiseWithResolvers<SqlOutcome> {
   readonly statement: Statement;
-  readonly deadline: number;
 }
 
 const ACTION = "Cannot run the query";
@@ -58,11 +57,7 @@ export class SqlReader {
     signal: AbortSignal | undefined,
   ): Promise<SqlOutcome> {
     const { clock } = this.#settings;
-    const query = {
-      statement,
-      deadline,
-      ...Promise.withResolvers<SqlOutcome>(),
-    };
+    const query = { statement, ...Promise.withResolvers<SqlOutcome>() };
     this.#queries.add(query);
     if (!this.#isRunning) runDetached(() => this.#run());
     const late = () =>
@@ -92,13 +87,12 @@ export class SqlReader {
   }
 
   async #answer(batch: readonly Query[]): Promise<void> {
-    const { clock, timeoutMs } = this.#settings;
     const queries = batch.filter((query) => this.#queries.has(query));
     const statements = queries.map(({ statement }) => statement);
-    const deadline = Math.max(...queries.map((query) => query.deadline));
     const outcomes = await this.#copy.limit(
       this.#copy.thread.call("query", statements),
-      Math.max(timeoutMs, deadline - clock.now()),
+      this.#settings.timeoutMs,
+      () => queries.some((query) => this.#queries.has(query)),
     );
     outcomes?.forEach((outcome, at) =>
       this.#settle(queries[at] as Query, fromPlain(outcome))

@@ -437,10 +437,12 @@ export class Writer {
 
   #limit<T>(
     work: Promise<T>,
-    calls: Iterable<WriteCall>,
+    calls: readonly WriteCall[],
     signal?: AbortSignal,
   ): Promise<T | undefined> {
-    return this.#machine.scratch.limit(work, this.#timeFor(calls), signal);
+    const hasCaller = () => calls.some((call) => this.#calls.has(call));
+    const { timeoutMs } = this.#settings;
+    return this.#machine.scratch.limit(work, timeoutMs, hasCaller, signal);
   }
 
   /** Returns the time that the most patient caller has left, or the default. */

@@ -1,7 +1,6 @@
 /** Tests what slow statements and slow callbacks may hold up, with real threads. */
-import { assertEquals, assertNotEquals, assertRejects } from "@std/assert";
+import { assertEquals, assertNotEquals } from "@std/assert";
 import { describe, it } from "node:test";
-import { RaftError } from "@balsa/raft";
 import { type Database, openDatabase } from "@balsa/raft/sqlite";
 import { withVirtualTime } from "../../support/host/virtual_time.ts";
 import { Gate } from "../../support/sqlite_setup.ts";
@@ -70,30 +69,36 @@ describe("Slow SQL on the leader", () => {
 });
 
 describe("A statement that outlasts its callers", () => {
-  it("loses its thread, and the member reads and writes again", () =>
-    withVirtualTime(async () => {
-      const { setup } = new Gate();
-      const limits = { timeoutMs: 200 };
-      await using db = await openDatabase(alone({ limits, setup }));
-      const patient = { timeoutMs: 60_000 };
-      const findThreads = async () => {
-        const { rows } = await db.run("SELECT thread()", [], patient);
-        return [rows, await db.all("SELECT thread()", [], patient)];
-      };
-      await db.exec(TABLE, patient);
-      const before = await findThreads();
-      assertEquals(await findThreads(), before);
-      const errors = await Promise.all([
-        assertRejects(() => db.all("SELECT hold('query')"), RaftError),
-        assertRejects(() => db.run(`${COUNT_UP} + hold('write')`), RaftError),
-      ]);
-      assertEquals(errors.map(({ code }) => code), ["timeout", "timeout"]);
-      for (const [at, thread] of (await findThreads()).entries()) {
-        assertNotEquals(thread, before[at]);
-      }
-      await db.run("UPDATE t SET n = n + 10", [], patient);
-      assertEquals(await db.all(VALUES, [], patient), [{ n: 10 }, { n: 10 }]);
-    }, { realIo: true }));
+  for (const end of ["timeout", "abort"]) {
+    it(`loses its thread after their ${end}, and the member reads and writes again`, () =>
+      withVirtualTime(async () => {
+        const { setup } = new Gate();
+        const limits = { timeoutMs: 200 };
+        await using db = await openDatabase(alone({ limits, setup }));
+        const patient = { timeoutMs: 60_000 };
+        const findThreads = async () => {
+          const { rows } = await db.run("SELECT thread()", [], patient);
+          return [rows, await db.all("SELECT thread()", [], patient)];
+        };
+        await db.exec(TABLE, patient);
+        const before = await findThreads();
+        assertEquals(await findThreads(), before);
+        const controller = new AbortController();
+        const { signal } = controller;
+        const wait = end === "abort" ? { signal, timeoutMs: 600_000 } : {};
+        sleep(500).then(() => controller.abort({ code: "abort" }));
+        const errors = await Promise.all([
+          db.all("SELECT hold('query')", [], wait),
+          db.run(`${COUNT_UP} + hold('write')`, [], wait),
+        ].map((call) => call.catch(({ code }) => code)));
+        assertEquals(errors, [end, end]);
+        for (const [at, thread] of (await findThreads()).entries()) {
+          assertNotEquals(thread, before[at]);
+        }
+        await db.run("UPDATE t SET n = n + 10", [], patient);
+        assertEquals(await db.all(VALUES, [], patient), [{ n: 10 }, { n: 10 }]);
+      }, { realIo: true }));
+  }
 });
 
 describe("A callback that outlasts a turn", () => {

@@ -1,0 +1,36 @@
+/** Tests that a statement or another program cannot ruin a member's disk. */
+import { assertEquals, assertRejects } from "@std/assert";
+import fs from "node:fs";
+import { join } from "node:path";
+import { it } from "node:test";
+import { SqlError } from "@balsa/raft/sqlite";
+import { openInline } from "./inline_member.ts";
+import { assertValues } from "./members.ts";
+
+const COUNT = "SELECT count(*) FROM t";
+const insert = (
+  count: number,
+) => `INSERT INTO t WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ${count})
+   SELECT zeroblob(4000) FROM n`;
+
+it("an endless insert fails at half of the free space, and ordinary ones continue", async (t) => {
+  const real = fs.statfsSync(".");
+  t.mock.method(fs, "statfsSync", () => ({ ...real, bavail: 1e3, bsize: 4e3 }));
+  await using member = await openInline();
+  const { db } = member;
+  await db.exec("CREATE TABLE t (a)");
+  await assertRejects(() => db.run(insert(-1)), SqlError, "full");
+  for (let round = 0; round < 3; round++) await db.run(insert(300));
+  await assertValues(db, [900], COUNT);
+});
+
+it("a discarded scratch copy leaves no file behind", async () => {
+  await using member = await openInline();
+  const { db, directory, machine: { scratch } } = member;
+  await db.exec("CREATE TABLE t (a)");
+  const names = await scratch.use(() => {
+    scratch.discard();
+    return fs.readdirSync(join(directory, "sqlite-cache"));
+  });
+  assertEquals(names.filter((name) => name.startsWith("scratch")), []);
+});
