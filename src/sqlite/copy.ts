@@ -126,7 +126,10 @@ export class FileCopy {
     return this.use(async () => {
       await this.file.prefetch(first * BLOCK_BYTES, count * BLOCK_BYTES);
       this.file.confirm();
-      if (!this.isIntact(first, count)) this.discard();
+      // A round that is being applied has blocks that belong to no version yet.
+      if (!this.source.isApplying && !this.isIntact(first, count)) {
+        this.discard();
+      }
     });
   }
 

@@ -73,8 +73,8 @@ export class CacheDirectory {
 
   /** Deletes a closed file, in the background if it is large or held. */
   remove(path: string): void {
-    const size = fs.statSync(path, { throwIfNoEntry: false })?.size ?? 0;
     try {
+      const size = fs.statSync(path, { throwIfNoEntry: false })?.size ?? 0;
       if (size <= SHRINK_BYTES) {
         return fs.rmSync(path, { recursive: true, force: true });
       }

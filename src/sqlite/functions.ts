@@ -9,7 +9,6 @@
  */
 import type { DatabaseSync } from "node:sqlite";
 import { messageOf } from "../contracts/errors.ts";
-import { isInstance } from "../util/realm.ts";
 import type { SqlFunctions } from "./types.ts";
 
 type Callback = (...values: unknown[]) => unknown;
@@ -42,8 +41,7 @@ export function guardFunctions(
           "Cannot return the integer from an SQL function: it does not fit in 64 bits",
         );
       } catch (error) {
-        // Another value might not survive the message to the member's thread.
-        onError(isInstance(error, Error) ? error : new Error(messageOf(error)));
+        onError(toCloneable(error));
         return {};
       }
     };
@@ -68,4 +66,13 @@ export function guardFunctions(
       ]);
     },
   };
+}
+
+/** A message that cannot be cloned would end the thread. */
+function toCloneable(error: unknown): unknown {
+  try {
+    return structuredClone(error);
+  } catch {
+    return new Error(messageOf(error));
+  }
 }

@@ -3,10 +3,13 @@
  *
  * @module
  */
-import fs, { existsSync, truncateSync } from "node:fs";
+import { existsSync, truncateSync } from "node:fs";
 import { backup, DatabaseSync } from "node:sqlite";
+import { createSpaceReader } from "../../storage/node/disk_space.ts";
 import type { Connection } from "./connection.ts";
 import { findDefects } from "./defects.ts";
+
+const readSpace = createSpaceReader();
 
 /** For each table without an index: a statement that adds an empty one. */
 const EMPTY_INDEXES = `
@@ -33,8 +36,10 @@ export function limitGrowth(connection: Connection, path: string): void {
   const sizes = "SELECT * FROM pragma_page_count, pragma_page_size";
   const [count = 0, pageBytes = 1] = connection.control(sizes).map(Number);
   try {
-    const { bavail, bsize } = fs.statfsSync(path);
-    const limit = count + Math.ceil(bavail * bsize / 2 / pageBytes);
+    const { freeBytes, totalBytes } = readSpace(path);
+    // Some FUSE file systems report no size.
+    if (totalBytes === 0) return;
+    const limit = count + Math.ceil(freeBytes / 2 / pageBytes);
     connection.control(`PRAGMA max_page_count = ${Math.min(limit, 2 ** 31)}`);
   } catch {
     // The member reports a disk that it cannot measure as `diskUnmonitored`.

@@ -5,17 +5,23 @@ import { join } from "node:path";
 import { it } from "node:test";
 import { SqlError } from "@balsa/raft/sqlite";
 import { openInline } from "./inline_member.ts";
-import { assertValues } from "./members.ts";
+import { assertValues, cacheFile } from "./members.ts";
 
 const COUNT = "SELECT count(*) FROM t";
 const insert = (
   count: number,
 ) => `INSERT INTO t WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT ${count})
-   SELECT zeroblob(4000) FROM n`;
+   SELECT randomblob(4000) FROM n`;
 
 it("an endless insert fails at half of the free space, and ordinary ones continue", async (t) => {
   const real = fs.statfsSync(".");
-  t.mock.method(fs, "statfsSync", () => ({ ...real, bavail: 1e3, bsize: 4e3 }));
+  const { mock } = t.mock.method(fs, "statfsSync", () => ({
+    ...real,
+    bavail: 1e3,
+    bsize: 4e3,
+    frsize: 4e3,
+  }));
+  using _ = { [Symbol.dispose]: () => mock.restore() };
   await using member = await openInline();
   const { db } = member;
   await db.exec("CREATE TABLE t (a)");
@@ -33,4 +39,17 @@ it("a discarded scratch copy leaves no file behind", async () => {
     return fs.readdirSync(join(directory, "sqlite-cache"));
   });
   assertEquals(names.filter((name) => name.startsWith("scratch")), []);
+});
+
+it("a check during a round of several parts keeps a healthy copy", async () => {
+  await using member = await openInline();
+  const { db, directory, machine: { reader } } = member;
+  await db.exec("CREATE TABLE t (a)");
+  await assertValues(db, [0], COUNT);
+  const path = cacheFile(directory, /^reader.*db$/);
+  let isDone = false;
+  const write = db.run(insert(600)).finally(() => isDone = true);
+  while (!isDone) await reader.check(0, 1_024);
+  await write;
+  assertEquals(cacheFile(directory, /^reader.*db$/), path);
 });

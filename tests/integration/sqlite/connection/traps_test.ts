@@ -209,7 +209,7 @@ describe("A statement", () => {
       setup: setupModule((connection) => {
         const check = (value: unknown) => {
           if (value === 2) throw new URIError();
-          if (value === 9) throw { check };
+          if (value === 9) throw new Error("", { cause: check });
           return Number(value);
         };
         connection.function("scalar", check);
