@@ -368,7 +368,9 @@ const SCENARIOS: Readonly<Record<string, (watch: Watch) => unknown>> = {
     );
   },
 
-  async openDatabase(watch) {
+  async "openDatabase migrate exec run batch all get transaction vacuum"(
+    watch,
+  ) {
     const { storage: _, ...options } = hostOptions();
     const directory = temporary("data");
     await using db = await openDatabase(
@@ -379,6 +381,7 @@ const SCENARIOS: Readonly<Record<string, (watch: Watch) => unknown>> = {
     await db.run("DELETE FROM a", [], watch(WAIT));
     await db.batch([["DELETE FROM a", []]], watch(WAIT));
     await db.all("SELECT 1", [], watch({ ...WAIT, consistency: "stale" }));
+    await db.get("SELECT 1", [], watch({ ...WAIT, arrays: true }));
     await db.transaction(() => {}, watch({ ...WAIT, readOnly: true }));
     await db.vacuum(watch(WAIT));
   },

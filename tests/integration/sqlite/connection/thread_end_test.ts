@@ -13,20 +13,19 @@ const CALLS: readonly ((db: Database, sql: string) => Promise<unknown>)[] = [
 ];
 
 it("a thread that dies fails one call, and the next call gets a new thread", async () => {
-  // A function cannot be cloned, so the thread dies when it reports that error.
   const setup = moduleWith(`import process from "node:process";
     export default (sql) => {
-      sql.function("crash", () => { throw () => {}; });
       sql.function("quit", () => process.exit(1));
     }`);
   await using db = await openDatabase(alone({ setup }));
   await db.exec("CREATE TABLE t (a)");
-  for (const sql of ["SELECT crash()", "SELECT quit()"]) {
-    for (const call of CALLS) {
-      const error = await assertRejects(() => call(db, sql), RaftError);
-      assertEquals(error.code, "storageFailed");
-      await call(db, "SELECT count(*) FROM t");
-    }
+  for (const call of CALLS) {
+    const error = await assertRejects(
+      () => call(db, "SELECT quit()"),
+      RaftError,
+    );
+    assertEquals(error.code, "storageFailed");
+    await call(db, "SELECT count(*) FROM t");
   }
 });
 

@@ -18,6 +18,11 @@ import { KvMachine, withLock } from "@balsa/raft/machines/kv";
 import { drainable, startMember } from "@balsa/raft/member";
 import { rpcApp } from "@balsa/raft/rpc";
 import { SimRandom, simulate } from "@balsa/raft/simulator";
+import {
+  connectDrizzle,
+  createKyselyDialect,
+  openDatabase,
+} from "@balsa/raft/sqlite";
 import { machineCases, startTestCluster } from "@balsa/raft/testing";
 import { honoHandler } from "@balsa/raft/transports/websocket";
 import { Hono } from "hono";
@@ -101,3 +106,12 @@ export const run = await simulate({
 });
 export const picked = new SimRandom(1).pick([plan]);
 export const shuffled = new SimRandom(1).shuffle([plan]);
+
+export const db = await openDatabase(anything);
+export const written = await db.run("");
+export const rows = await db.all("");
+export const row = await db.get("");
+export const results = await db.batch([]);
+export const transaction = await db.transaction((tx) => tx);
+export const orm = connectDrizzle(db, anything);
+export const dialect = createKyselyDialect(db, anything);
