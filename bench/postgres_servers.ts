@@ -5,7 +5,7 @@
  * @module
  */
 import { execFile } from "node:child_process";
-import { existsSync, globSync } from "node:fs";
+import { existsSync, globSync, realpathSync } from "node:fs";
 import {
   appendFile,
   chmod,
@@ -88,8 +88,9 @@ export async function startPostgres(parent: string): Promise<PostgresServers> {
 /** Returns the folder of the Postgres in `PATH`, or else of Debian's newest. */
 function findPrograms(): string {
   const inPath = process.env["PATH"]?.split(":")
-    .find((folder) => existsSync(join(folder, "initdb")));
-  if (inPath !== undefined) return inPath;
+    .map((folder) => join(folder, "initdb")).find(existsSync);
+  // A folder of links may lack the other programs.
+  if (inPath !== undefined) return dirname(realpathSync(inPath));
   const newest = globSync("/usr/lib/postgresql/*/bin/initdb").sort().at(-1);
   if (newest !== undefined) return dirname(newest);
   throw new Error(
