@@ -35,12 +35,8 @@ import type {
   Transaction,
   TransactionOptions,
 } from "./types.ts";
-import {
-  type Caller,
-  type Context,
-  Writer,
-  type WriterSettings,
-} from "./writer.ts";
+import type { Caller } from "./write_queue.ts";
+import { type Context, Writer, type WriterSettings } from "./writer.ts";
 
 const DRAIN_MS = 1_000;
 

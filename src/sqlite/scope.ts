@@ -9,7 +9,7 @@ import type { Rules } from "./authorizer.ts";
 import { SqlError, SQLITE } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
 import type { Thread } from "./thread.ts";
-import type { Caller } from "./writer.ts";
+import type { Caller } from "./write_queue.ts";
 
 /**
  * A transaction or savepoint. All scopes share one connection, so a scope must

@@ -14,11 +14,9 @@
  */
 import { decodeOwnCbor, encodeCbor } from "../codec/cbor.ts";
 import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
-import { LoadShedder } from "../host/limits/load_shedder.ts";
 import { withOutcome } from "../host/writes/proposal_errors.ts";
 import type { Session } from "../host/writes/session.ts";
 import type { WaitOptions } from "../host/options.ts";
-import { addOnAbort, removeOnAbort } from "../util/aborts.ts";
 import { runDetached } from "../util/async_context.ts";
 import type { Clock } from "../util/clock.ts";
 import { uniqueInteger } from "../util/random.ts";
@@ -35,9 +33,8 @@ import {
   type ForwardedBatch,
   type SqliteGroup,
 } from "./coordinator.ts";
-import { DeadlockGuard } from "./deadlock_guard.ts";
 import type { ForwardedReply } from "./engine.ts";
-import { closedError, pause } from "./files.ts";
+import { pause } from "./files.ts";
 import { BLOCK_BYTES } from "../codec/sqlite_blocks.ts";
 import type { Part, Receipt } from "../codec/sqlite_format.ts";
 import type { SqliteMachine } from "./machine.ts";
@@ -46,7 +43,13 @@ import type { Changes } from "./scratch.ts";
 import { fromPlain, type SqlOutcome } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
 import type { Thread } from "./thread.ts";
-import type { TransactionOptions } from "./types.ts";
+import {
+  ACTION,
+  type Caller,
+  notWritten,
+  type WriteCall,
+  WriteQueue,
+} from "./write_queue.ts";
 
 export interface WriterSettings extends ReaderSettings {
   /** How long a turn lasts after its last renewal. */
@@ -63,35 +66,6 @@ export interface Context extends WriterSettings {
   readonly writer: Writer;
 }
 
-/** Lets running work detect that its caller has given up. */
-export interface Caller {
-  /** Rejects when the caller has given up. */
-  readonly promise: Promise<unknown>;
-  /** Throws if the caller has given up, or its deadline has passed. */
-  check(): void;
-  /** Like `check`. If the caller gives up later, the outcome is unknown. */
-  beginCommit(): void;
-}
-
-/** Statements for one transaction, or a function that uses the scratch copy. */
-export type Work = readonly Statement[] | ((caller: Caller) => unknown);
-
-interface WriteCallOptions extends TransactionOptions {
-  /** True if the call needs a round to itself. */
-  readonly needsOwnRound?: boolean;
-}
-
-interface WriteCall extends Caller {
-  readonly work: Work;
-  readonly options: WriteCallOptions;
-  readonly deadline: number;
-  readonly ticket: number;
-  settle(outcome: SqlOutcome): void;
-}
-
-const ACTION = "Cannot write to the database";
-export const MAX_CALLS = 65_536;
-
 export class Writer {
   readonly #group: SqliteGroup;
   readonly #machine: SqliteMachine;
@@ -99,17 +73,9 @@ export class Writer {
   readonly #clock: Clock;
   readonly #session: Session<Part, boolean>;
   readonly #coordinator: Coordinator;
-  readonly #shedder: LoadShedder;
-  readonly #deadlocks = new DeadlockGuard<WriteCall>((blocked, why) =>
-    this.#fail(blocked, notWritten("timeout", why))
-  );
-  /** The unsettled calls, oldest first. */
-  readonly #calls = new Set<WriteCall>();
-  readonly #readOnlyCalls = new Set<WriteCall>();
+  readonly #queue: WriteQueue;
   /** The calls that the current round has run. */
   readonly #outcomes = new Map<WriteCall, SqlOutcome>();
-  /** The calls that the thread may commit, and that have no outcome yet. */
-  #committing: readonly WriteCall[] = [];
   /**
    * The forwarded batch. The leader may run it until we get our next receipt.
    */
@@ -121,7 +87,6 @@ export class Writer {
   /** Grows while renewals arrive too late, as from a process that blocks. */
   #extraTurnMs = 0;
   #isRunning = false;
-  #refusal: RaftError | undefined;
 
   constructor(
     group: SqliteGroup,
@@ -133,68 +98,23 @@ export class Writer {
     this.#settings = settings;
     this.#clock = settings.clock;
     this.#session = group.session();
-    this.#shedder = new LoadShedder(
-      this.#clock,
-      settings.timeoutMs,
-      () => this.#calls.size,
+    this.#queue = new WriteQueue(
+      group,
+      settings,
+      (call) =>
+        this.#outcomes.has(call) ||
+        this.#forwarded?.calls.includes(call) === true,
     );
     const take = (batch: ForwardedBatch) => this.#take(batch);
     this.#coordinator = new Coordinator(group, machine, this.#clock, take);
-    group.closed.then(() => this.#failIfStopped());
   }
 
   /** Resolves with the result of `work` once its round is accepted. */
-  submit(work: Work, options: WriteCallOptions): Promise<unknown> {
-    const { clock, timeoutMs } = this.#settings;
-    const { signal } = options;
-    const deadline = clock.now() + (options.timeoutMs ?? timeoutMs);
-    signal?.throwIfAborted();
-    if (this.#refusal !== undefined) throw this.#refusal;
-    if (this.#calls.size >= MAX_CALLS) {
-      throw notWritten("overloaded", `${MAX_CALLS} writes are already waiting`);
-    }
-    const refusal = this.#shedder.check(deadline, ACTION, "notAppended");
-    if (refusal !== null) throw refusal;
-    const ticket = this.#shedder.admit(deadline);
-    const { promise, reject, resolve } = Promise.withResolvers();
-    const abort = () => settle({ error: signal?.reason });
-    const expire = () => {
-      this.#shedder.expired();
-      this.#fail([call], this.#timeoutError());
-    };
-    const timer = clock.setTimer(expire, deadline - clock.now());
-    const settle = (outcome: SqlOutcome) => {
-      if (!this.#calls.delete(call)) return;
-      this.#readOnlyCalls.delete(call);
-      clock.clearTimer(timer);
-      if (signal !== undefined) removeOnAbort(signal, abort);
-      if ("error" in outcome) reject(outcome.error);
-      else resolve(outcome.value);
-    };
-    const check = () => {
-      // The timer cannot fire while a callback blocks this thread.
-      if (clock.now() > deadline) expire();
-      if (!this.#calls.has(call)) throw this.#timeoutError();
-    };
-    const beginCommit = () => {
-      check();
-      if (!options.readOnly) this.#committing = [call];
-    };
-    if (typeof work === "function") work = this.#deadlocks.watch(work);
-    const call: WriteCall = {
-      work,
-      options,
-      deadline,
-      ticket,
-      promise,
-      check,
-      beginCommit,
-      settle,
-    };
-    if (signal !== undefined) addOnAbort(signal, abort);
-    this.#calls.add(call);
-    if (options.readOnly) this.#readOnlyCalls.add(call);
-    this.#deadlocks.add(call);
+  submit(
+    work: WriteCall["work"],
+    options: WriteCall["options"],
+  ): Promise<unknown> {
+    const promise = this.#queue.add(work, options);
     runDetached(() => this.#run());
     return promise;
   }
@@ -209,14 +129,13 @@ export class Writer {
   }
 
   /** Refuses further calls, and resolves when the waiting ones have settled. */
-  async drain(): Promise<void> {
-    this.#refusal ??= closedError();
-    await Promise.allSettled(Array.from(this.#calls, (call) => call.promise));
+  drain(): Promise<void> {
+    return this.#queue.drain();
   }
 
   #take(batch: ForwardedBatch): Promise<void> {
     return new Promise((respond) => {
-      if (this.#declinesBatches || this.#refusal) return respond();
+      if (this.#declinesBatches || this.#queue.refusal) return respond();
       this.#batches.set(batch, respond);
       this.#run();
     });
@@ -226,18 +145,17 @@ export class Writer {
   async #run(): Promise<void> {
     if (this.#isRunning) return;
     this.#isRunning = true;
-    while (this.#calls.size + this.#batches.size > 0) {
+    while (this.#queue.calls.size + this.#batches.size > 0) {
       // Yield, so that the previous round's callers can join the next one.
       await pause(this.#clock);
-      if (this.#group.status().leader === null) this.#shedder.reset();
-      this.#shedder.sample(this.#clock.now());
+      this.#queue.sample();
       try {
         await this.#step();
       } catch (cause) {
         this.#abandon(cause);
       }
     }
-    this.#shedder.sample(this.#clock.now());
+    this.#queue.sample();
     this.#isRunning = false;
   }
 
@@ -245,9 +163,9 @@ export class Writer {
     const { conf, id } = this.#group.status();
     if (conf.witnesses.includes(id)) {
       const why = `member ${id} is a witness and keeps no data`;
-      this.#fail(this.#calls, notWritten("noState", why));
+      this.#queue.fail(this.#queue.calls, notWritten("noState", why));
     }
-    const isStopped = this.#failIfStopped();
+    const isStopped = this.#queue.failIfStopped();
     await this.#runReadOnly();
     if (isStopped || !this.#coordinator.isLeader) {
       this.#respond();
@@ -270,7 +188,7 @@ export class Writer {
 
   /** The writes that the current round has not run, oldest first. */
   #waiting(): IteratorObject<WriteCall> {
-    return this.#calls.values()
+    return this.#queue.calls.values()
       .filter((call) => !call.options.readOnly && !this.#outcomes.has(call));
   }
 
@@ -282,11 +200,11 @@ export class Writer {
       this.#declinesBatches = true;
       this.#respond();
     };
-    for (const call of this.#readOnlyCalls) {
+    for (const call of this.#queue.readOnlyCalls) {
       const timer = this.#clock.setTimer(decline, SLICE_MS);
       try {
         const run = () => this.#execute(call);
-        this.#deliver(call, await this.#machine.scratch.use(run));
+        this.#queue.deliver(call, await this.#machine.scratch.use(run));
       } finally {
         this.#clock.clearTimer(timer);
         this.#declinesBatches = false;
@@ -340,7 +258,7 @@ export class Writer {
     const replies = decodeOwnCbor(receipt.results) as ForwardedReply[];
     for (const [at, reply] of replies.entries()) {
       const outcome = "errcode" in reply ? fromPlain(reply) : { value: reply };
-      this.#deliver(calls[at], outcome);
+      this.#queue.deliver(calls[at], outcome);
     }
     return replies.length > 0;
   }
@@ -366,15 +284,11 @@ export class Writer {
       scratch.confirm();
     }
     this.#forwarded = undefined;
-    for (const [call, outcome] of this.#outcomes) this.#deliver(call, outcome);
+    for (const [call, outcome] of this.#outcomes) {
+      this.#queue.deliver(call, outcome);
+    }
     this.#respond(batches);
     return true;
-  }
-
-  #deliver(call: WriteCall | undefined, outcome: SqlOutcome): void {
-    if (!call || !this.#calls.has(call)) return this.#shedder.progressed();
-    this.#shedder.served(call.ticket);
-    call.settle(outcome);
   }
 
   /** Runs this member's share of a round. Returns true if others may join it. */
@@ -388,7 +302,7 @@ export class Writer {
       if (typeof first.work === "function") {
         this.#outcomes.set(first, await this.#execute(first));
       } else await this.#runStatements();
-      this.#committing = [];
+      this.#queue.committing = [];
       if (first.options.needsOwnRound || scratch.version === undefined) {
         return false;
       }
@@ -414,7 +328,7 @@ export class Writer {
 
   /** Runs the oldest calls that consist of statements, as one job. */
   async #runStatements(): Promise<void> {
-    const calls = this.#committing = takeBatch(
+    const calls = this.#queue.committing = takeBatch(
       this.#waiting(),
       ({ work }) => typeof work === "function" ? undefined : work,
     );
@@ -429,7 +343,7 @@ export class Writer {
     for (const [at, outcome] of outcomes.entries()) {
       const call = calls[at] as WriteCall;
       if (this.#clock.now() > call.deadline) {
-        this.#fail([call], this.#timeoutError());
+        this.#queue.fail([call], this.#queue.timeoutError());
       }
       this.#outcomes.set(call, fromPlain(outcome));
     }
@@ -440,7 +354,7 @@ export class Writer {
     calls: readonly WriteCall[],
     signal?: AbortSignal,
   ): Promise<T | undefined> {
-    const hasCaller = () => calls.some((call) => this.#calls.has(call));
+    const hasCaller = () => calls.some((call) => this.#queue.calls.has(call));
     const { timeoutMs } = this.#settings;
     return this.#machine.scratch.limit(work, timeoutMs, hasCaller, signal);
   }
@@ -502,7 +416,7 @@ export class Writer {
         if (!isRaftError(error)) throw error;
         const calls = [...this.#outcomes.keys()];
         if (!isLast || error.outcome === "notAppended") this.#outcomes.clear();
-        this.#fail(calls, error);
+        this.#queue.fail(calls, error);
         this.#respond();
         return false;
       }
@@ -521,30 +435,14 @@ export class Writer {
   /** Handles a file error, which can only occur before a round's last part. */
   #abandon(cause: unknown): void {
     this.#outcomes.clear();
-    this.#committing = [];
+    this.#queue.committing = [];
     this.#respond();
-    if (this.#failIfStopped()) return;
+    if (this.#queue.failIfStopped()) return;
     const message = `${ACTION}: ${messageOf(cause)}`;
-    this.#fail(this.#calls, new RaftError("storageFailed", message, { cause }));
-  }
-
-  /** If the member has stopped, fails all calls and returns true. */
-  #failIfStopped(): boolean {
-    const { stopped } = this.#group.status();
-    if (stopped === null) return false;
-    this.#refusal = notWritten(stopped.code, stopped.message);
-    this.#fail(this.#calls, this.#refusal);
-    return true;
-  }
-
-  #fail(calls: Iterable<WriteCall>, error: RaftError): void {
-    for (const call of calls) {
-      const isInDoubt = this.#outcomes.has(call) ||
-        this.#committing.includes(call) ||
-        this.#forwarded?.calls.includes(call);
-      const outcome = isInDoubt ? "unknown" : "notAppended";
-      call.settle({ error: withOutcome(error, outcome) });
-    }
+    this.#queue.fail(
+      this.#queue.calls,
+      new RaftError("storageFailed", message, { cause }),
+    );
   }
 
   #respond(batches = [...this.#batches.keys()]): void {
@@ -554,23 +452,7 @@ export class Writer {
     }
   }
 
-  #timeoutError(): RaftError {
-    const { reasons } = this.#group.explain();
-    return notWritten(
-      "timeout",
-      ["timeoutMs has passed", ...this.#deadlocks.reasons, ...reasons].join(
-        "; ",
-      ),
-    );
-  }
-
   #newId(): number {
     return uniqueInteger(() => this.#clock.random());
   }
-}
-
-function notWritten(code: RaftError["code"], why: string): RaftError {
-  return new RaftError(code, `${ACTION}: ${why}`, {
-    outcome: "notAppended",
-  });
 }
