@@ -14,6 +14,7 @@ const SOURCES = [
   "src/member/mod.ts",
   "src/member/start_member.ts",
   "src/rsm/limits.ts",
+  "src/sqlite/types.ts",
 ];
 
 /** The parts of the output of `deno doc --json` that this module reads. */
@@ -46,7 +47,7 @@ const { nodes }: Output = JSON.parse(
   }),
 );
 
-/** Lists the options of `startMember`, of a host, and of a group. */
+/** Lists the options of `startMember`, a host, a group and a database. */
 export function optionTables(): string[] {
   // Its other properties only merge the options of the host and the group.
   const withOwnDefault = propertiesOf("MemberOptions").filter(defaultOf);
@@ -54,6 +55,7 @@ export function optionTables(): string[] {
     [...propertiesOf("ServerMemberOptions"), ...withOwnDefault],
     propertiesOf("RaftHostOptions"),
     propertiesOf("GroupOptions"),
+    propertiesOf("DatabaseOptions"),
   ].map((options) =>
     table(["Option", "Default", "Description"], rowsOf(options))
   );
