@@ -37,12 +37,14 @@ const against =
   ): Comparison => ({ work, table, balsa, peer, ...more });
 
 const postgres = against("Postgres", "Postgres");
+const sqlite = against("SQLite", "dqlite");
 const library = against("Library", "hashicorp/raft");
 const server = against("Server", "etcd");
 const groups = against("Groups", "NATS");
 const memory = against("Memory", "etcd");
 const HEADLINE = { isHeadline: true } as const;
 const [ONE, EACH] = ["Balsa, one client", "Balsa, a client each"];
+const LEADER = "Balsa, on the leader";
 const [GRPC, HTTP] = ["Balsa, gRPC", "Balsa, HTTP"];
 const [CLASS, DEFINED] = ["Balsa, a class", "Balsa, `defineMachine`"];
 
@@ -58,6 +60,9 @@ const COMPARISONS: readonly Comparison[] = [
   postgres("Remote transfers among ten hot rows", ["hot transfers, 64", ONE]),
   postgres("Remote transfers, one caller", ["transfers, 1", ONE]),
   postgres("Remote pages of 20 rows, 64 in flight", ["pages, 64", ONE]),
+  sqlite("SQL inserts, 64 in flight", ["inserts, 64", LEADER]),
+  sqlite("SQL inserts, one caller", ["inserts, 1", LEADER]),
+  sqlite("SQL transactions, 64 in flight", ["transfers, 64", LEADER]),
   server("gRPC writes, 256 in flight", ["256 writes", GRPC]),
   server("gRPC writes, one client", ["1 write", GRPC]),
   server("gRPC reads, 64 in flight", ["64 reads", GRPC]),
