@@ -23,11 +23,14 @@ const views = Array.from(
   { length: Number(count) },
   (_, at) => (at % 2 ? odd : even).live.total()[Symbol.asyncIterator](),
 );
-const readAll = () =>
-  Promise.all(views.map(async (view) => (await view.next()).value));
+const read = (some: typeof views) =>
+  Promise.all(some.map(async (view) => (await view.next()).value));
 
-await readAll();
+// If all opened at once, a slow host could not answer the last ones in time.
+for (let at = 0; at < views.length; at += 55) {
+  await read(views.slice(at, at + 55));
+}
 const total = await even.commands.add(1);
-const currentCount = (await readAll()).filter((it) => it === total).length;
+const currentCount = (await read(views)).filter((it) => it === total).length;
 console.log(JSON.stringify({ currentCount, streamCount: requestCount - 1 }));
 process.exit(0);
