@@ -5,7 +5,7 @@
  */
 import type { NamedCall } from "../../contracts/named_calls.ts";
 import type { LogIndex, MemberId } from "../../core/types.ts";
-import { describeBoth, describeData } from "../../util/describe_data.ts";
+import { describeBoth, describeData } from "../../testing/describe_data.ts";
 import { isSame } from "../../util/is_same.ts";
 import { fail } from "../base/violation.ts";
 import type { KeyChecks } from "./key_checks.ts";

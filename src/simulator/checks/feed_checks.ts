@@ -6,7 +6,7 @@
 import { formatCursor, parseCursor } from "../../codec/cursor.ts";
 import type { LogIndex, MemberId } from "../../core/types.ts";
 import type { FeedItem } from "../../host/options.ts";
-import { describeData } from "../../util/describe_data.ts";
+import { describeData } from "../../testing/describe_data.ts";
 import { isSame } from "../../util/is_same.ts";
 import { fail } from "../base/violation.ts";
 

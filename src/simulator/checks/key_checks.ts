@@ -12,7 +12,7 @@ import {
 } from "../../machines/define/idempotency.ts";
 import { decodeKey } from "../../machines/define/store/keys.ts";
 import type { Write } from "../../machines/define/store/writes.ts";
-import { describeData } from "../../util/describe_data.ts";
+import { describeData } from "../../testing/describe_data.ts";
 import { isSame } from "../../util/is_same.ts";
 import type { MarkCounter } from "../base/marks.ts";
 import { fail } from "../base/violation.ts";

@@ -10,7 +10,7 @@ import { digestValue } from "../../codec/value_hash.ts";
 import { isRaftError, messageOf, reasonOf } from "../../contracts/errors.ts";
 import type { Entry, LogIndex, MemberId } from "../../core/types.ts";
 import { CommandCodec, decodeEntry } from "../../rsm/command_codec.ts";
-import { describeBoth, describeData } from "../../util/describe_data.ts";
+import { describeBoth, describeData } from "../../testing/describe_data.ts";
 import { isSame } from "../../util/is_same.ts";
 import type { MarkCounter } from "../base/marks.ts";
 import { fail } from "../base/violation.ts";

@@ -11,7 +11,7 @@ import type { Session } from "../../host/writes/session.ts";
 import type { Committed, ReadConsistency } from "../../host/options.ts";
 import type { Reply as HandlerReply } from "../../contracts/named_calls.ts";
 import { parseCall } from "../../machines/define/calls.ts";
-import { describeData } from "../../util/describe_data.ts";
+import { describeData } from "../../testing/describe_data.ts";
 import { isSame } from "../../util/is_same.ts";
 import type { SimRandom } from "../base/prng.ts";
 import { fail } from "../base/violation.ts";

@@ -14,7 +14,7 @@ import type {
   ExtendedMachine,
   SnapshotSource,
 } from "../../contracts/state_machine.ts";
-import { describeBoth } from "../../util/describe_data.ts";
+import { describeBoth } from "../describe_data.ts";
 import { isSame } from "../../util/is_same.ts";
 import type { TestCase } from "./test_case.ts";
 

@@ -11,7 +11,7 @@ import type {
 } from "../../contracts/storage.ts";
 import { EMPTY_CONF } from "../../core/types.ts";
 import type { ConfState, Entry, SnapshotMeta } from "../../core/types.ts";
-import { describeBoth } from "../../util/describe_data.ts";
+import { describeBoth } from "../describe_data.ts";
 import { isSame } from "../../util/is_same.ts";
 
 /** The deployment that the cases use by default. */

@@ -13,7 +13,7 @@ import { checkSize, TooLargeError } from "../../../src/codec/value_size.ts";
 import { messageOf } from "../../../src/contracts/errors.ts";
 import { MachineRunner } from "../../../src/rsm/machine_runner.ts";
 import { parseStatement } from "../../../src/sqlite/statements.ts";
-import { describeData } from "../../../src/util/describe_data.ts";
+import { describeData } from "../../../src/testing/describe_data.ts";
 import { Echo, Journal } from "../../support/host/machines.ts";
 import { codeAndOutcome } from "../../support/host/outcomes.ts";
 import { withWorld } from "../../support/host/world.ts";

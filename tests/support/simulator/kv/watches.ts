@@ -8,7 +8,7 @@ import {
   internalsOf,
   setInternals,
 } from "../../../../src/contracts/machine_internals.ts";
-import { describeBoth } from "../../../../src/util/describe_data.ts";
+import { describeBoth } from "../../../../src/testing/describe_data.ts";
 import { isSame } from "../../../../src/util/is_same.ts";
 import {
   type KvMachine,

@@ -32,7 +32,7 @@ import {
   type Handlers,
 } from "../../../../src/simulator/world/handlers.ts";
 import { withVirtualGlobals } from "../../../../src/testing/virtual_globals.ts";
-import { describeBoth } from "../../../../src/util/describe_data.ts";
+import { describeBoth } from "../../../../src/testing/describe_data.ts";
 import { isRecord } from "../../../../src/util/is_object.ts";
 import { isSame } from "../../../../src/util/is_same.ts";
 import { seededRandom } from "../../../../src/util/random.ts";

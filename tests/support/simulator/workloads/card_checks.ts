@@ -17,7 +17,7 @@ import type { Handlers } from "../../../../src/simulator/world/handlers.ts";
 import {
   describeBoth,
   describeData,
-} from "../../../../src/util/describe_data.ts";
+} from "../../../../src/testing/describe_data.ts";
 import { isSame } from "../../../../src/util/is_same.ts";
 import type { BankMark } from "../marks.ts";
 import type { LoggedEffect } from "./audit.ts";

@@ -6,7 +6,7 @@
  */
 import * as z from "zod/mini";
 import { Table } from "../../../../src/machines/define/state/table.ts";
-import { describeBoth } from "../../../../src/util/describe_data.ts";
+import { describeBoth } from "../../../../src/testing/describe_data.ts";
 import { LOOKUPS_PER_TRAP } from "../../../../src/machines/define/state/edit_detector.ts";
 import { isSame } from "../../../../src/util/is_same.ts";
 

@@ -14,7 +14,7 @@ import {
 } from "../../../../src/simulator/liveness/until.ts";
 import type { Simulation } from "../../../../src/simulator/simulation.ts";
 import type { SimGroup } from "../../../../src/simulator/world/group.ts";
-import { describeData } from "../../../../src/util/describe_data.ts";
+import { describeData } from "../../../../src/testing/describe_data.ts";
 import { isSame } from "../../../../src/util/is_same.ts";
 import type { BankMark } from "../marks.ts";
 import type { CardHistory } from "./card_checks.ts";

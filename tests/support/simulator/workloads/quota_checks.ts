@@ -7,7 +7,7 @@ import type { CallOutcome } from "../../../../src/codec/batch.ts";
 import { internalsOf } from "../../../../src/contracts/machine_internals.ts";
 import { parseEffect } from "../../../../src/machines/define/calls.ts";
 import type { TableMachine } from "../../../../src/machines/define/machine.ts";
-import { describeData } from "../../../../src/util/describe_data.ts";
+import { describeData } from "../../../../src/testing/describe_data.ts";
 import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import { fail } from "../../../../src/simulator/base/violation.ts";
 import { AMPLE_QUOTA } from "../../../../src/simulator/world/handlers.ts";

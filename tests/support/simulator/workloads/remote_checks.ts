@@ -27,7 +27,7 @@ import {
 import {
   describeBoth,
   describeData,
-} from "../../../../src/util/describe_data.ts";
+} from "../../../../src/testing/describe_data.ts";
 import { isSame } from "../../../../src/util/is_same.ts";
 import { getOrAdd } from "../../../../src/util/maps.ts";
 

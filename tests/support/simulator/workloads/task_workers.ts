@@ -16,7 +16,7 @@ import {
   STATE_CHECK_MS,
 } from "../../../../src/simulator/world/group.ts";
 import type { SimMember } from "../../../../src/simulator/world/member.ts";
-import { describeData } from "../../../../src/util/describe_data.ts";
+import { describeData } from "../../../../src/testing/describe_data.ts";
 import { noop } from "../../../../src/util/tasks.ts";
 import type { BankMark } from "../marks.ts";
 import { type Receipt, type TaskName, TASKS } from "./payouts.ts";

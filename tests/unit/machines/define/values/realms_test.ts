@@ -15,7 +15,7 @@ import {
 } from "../../../../../src/codec/value_size.ts";
 import { messageOf } from "../../../../../src/contracts/errors.ts";
 import { toParser } from "../../../../../src/contracts/state_machine.ts";
-import { describeData } from "../../../../../src/util/describe_data.ts";
+import { describeData } from "../../../../../src/testing/describe_data.ts";
 import { CURSOR_KEY } from "../../../../../src/machines/define/state/cursor_key.ts";
 import { META } from "../../../../../src/machines/define/store/store.ts";
 import { put } from "../../../../../src/machines/define/store/writes.ts";

@@ -3,9 +3,9 @@
  *
  * @module
  */
-import { clip, clipStart } from "./clip.ts";
-import { describeFound } from "./describe_value.ts";
-import { isInstance } from "./realm.ts";
+import { clip, clipStart } from "../util/clip.ts";
+import { describeFound } from "../util/describe_value.ts";
+import { isInstance } from "../util/realm.ts";
 
 const MAX_LENGTH = 200;
 /** With shared references, the whole text may be too long to compute. */
