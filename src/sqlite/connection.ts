@@ -176,21 +176,30 @@ export class Connection {
     statements: readonly Statement[],
     rules: Rules,
     beforeCommit: (results: readonly RawResult[]) => void,
-    keys?: "off",
   ): RawResult[] {
-    try {
-      this.begin(rules, keys);
+    return this.transact(rules, statements.length, () => {
       const results = this.runEach(statements);
       beforeCommit(results);
       this.commit();
       return results;
+    });
+  }
+
+  /**
+   * Runs `work` in a transaction, which it must commit. Starts over with the
+   * foreign keys off if one of its `count` statements needs that.
+   */
+  transact<T>(rules: Rules, count: number, work: () => T, keys?: "off"): T {
+    try {
+      this.begin(rules, keys);
+      return work();
     } catch (error) {
       // A PRAGMA on its own is meant for later calls, which it cannot affect.
-      if (!this.needsKeysOff || statements.length === 1) throw error;
+      if (!this.needsKeysOff || count === 1) throw error;
     } finally {
       this.end();
     }
-    return this.runAll(statements, rules, beforeCommit, "off");
+    return this.transact(rules, count, work, "off");
   }
 
   /** Begins a transaction. {@linkcode end} must follow. */

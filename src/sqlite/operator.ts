@@ -24,20 +24,15 @@ const UNNEEDED =
 const OPTIONAL_TABLE =
   /^(?:INSERT INTO|DELETE FROM) (sqlite_(?:sequence|stat4))\b/;
 
-export function runScript(
-  connection: Connection,
-  text: string,
-  keys?: "off",
-): SqlOutput {
+export function runScript(connection: Connection, text: string): SqlOutput {
   const steps = Array.from(split(text), ([sql, tokens]) => {
     const isSilent = WRITE.test(sql) &&
       !tokens.some((token) => /^returning$/i.test(token));
     const extent = isSilent ? "none" : "preview";
     return [bind(sql, tokens, [])[0], extent, findControl(tokens)] as const;
   });
-  const script = new Script(connection);
-  try {
-    connection.begin({}, keys);
+  return connection.transact({}, steps.length, () => {
+    const script = new Script(connection);
     let isDump = true;
     for (const [at, [sql, extent, control]] of steps.entries()) {
       isDump &&= at < DUMP_START.length
@@ -55,12 +50,7 @@ export function runScript(
     if (isDump) connection.control("COMMIT");
     else connection.commit();
     return output;
-  } catch (error) {
-    if (!connection.needsKeysOff || steps.length === 1) throw error;
-  } finally {
-    connection.end();
-  }
-  return runScript(connection, text, "off");
+  });
 }
 
 /** Runs inside a transaction, so the script's own become savepoints. */
