@@ -17,8 +17,8 @@ import {
   text,
 } from "../../src/codec/options.ts";
 import { messageOf, RaftError } from "../../src/contracts/errors.ts";
-import type { FileCheck } from "../node/file_guard.ts";
 import type { DirectoryLock } from "../node/lock.ts";
+import type { DatabaseFiles } from "./database_files.ts";
 import { closedError, lockedError } from "./errors.ts";
 import { failed } from "../common/errors.ts";
 import {
@@ -137,16 +137,10 @@ export async function openSqliteKv(
       setUp(database, path);
       ensureTempFolder(driver(file), dirname(absolute));
       const problems = folder.folderProblems(path);
-      const checkFiles = folder.guardDatabase(path);
+      const check = folder.guardDatabase(path);
       journal = new JournalGuard(path, "sqlite", driver);
-      return new SqliteKv(
-        database,
-        { name: path, path: absolute },
-        lock,
-        problems,
-        checkFiles,
-        journal,
-      );
+      const files = { name: path, path: absolute, problems, check, journal };
+      return new SqliteKv(database, lock, files);
     });
   } catch (error) {
     try {
@@ -283,8 +277,7 @@ class SqliteKv implements OrderedKv {
    */
   #isShrinking = false;
   readonly #table: SqlTable;
-  readonly #checkFiles: FileCheck;
-  readonly #journal: JournalGuard;
+  readonly #files: DatabaseFiles;
   /**
    * The error for all calls once the database is closed. The database is also
    * closed if one of its files is removed or replaced.
@@ -294,20 +287,16 @@ class SqliteKv implements OrderedKv {
 
   constructor(
     database: SqliteDatabase,
-    { name, path }: { name: string; path: string },
     lock: DirectoryLock,
-    problems: OrderedKv["problems"],
-    checkFiles: FileCheck,
-    journal: JournalGuard,
+    files: DatabaseFiles,
   ) {
-    this.#journal = journal;
-    this.#checkFiles = checkFiles;
-    this.problems = problems;
-    this.name = name;
-    this.path = path;
+    this.name = files.name;
+    this.path = files.path;
+    this.problems = files.problems;
+    this.#files = files;
     this.#lock = lock;
     this.#database = database;
-    this.#table = new SqlTable(name, (sql) => database.prepare(sql));
+    this.#table = new SqlTable(this.name, (sql) => database.prepare(sql));
   }
 
   // deno-lint-ignore require-await -- a rejection, never a throw
@@ -338,7 +327,7 @@ class SqliteKv implements OrderedKv {
     });
     this.#confirmFiles();
     try {
-      await this.#journal.afterCommit();
+      await this.#files.journal.afterCommit();
     } catch (error) {
       throw this.#fail(error);
     }
@@ -411,7 +400,7 @@ class SqliteKv implements OrderedKv {
 
   #confirmFiles(): void {
     try {
-      this.#checkFiles();
+      this.#files.check();
     } catch (error) {
       throw this.#fail(error);
     }
@@ -430,7 +419,7 @@ class SqliteKv implements OrderedKv {
     guarded(this.name, () => {
       this.#table.finalize();
       this.#database.close();
-      this.#journal.close();
+      this.#files.journal.close();
     });
   }
 

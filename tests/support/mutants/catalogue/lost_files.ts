@@ -14,7 +14,7 @@ export const LOST_FILE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/storage/kv/sqlite_files_test.ts"],
     patches: [{
       file: "storage/kv/sqlite.ts",
-      find: `this.#checkFiles();`,
+      find: `this.#files.check();`,
       replace: ``,
     }],
   },
@@ -25,7 +25,7 @@ export const LOST_FILE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/storage/kv/sqlite_files_test.ts"],
     patches: [{
       file: "storage/kv/deno.ts",
-      find: `this.#checkFiles();`,
+      find: `this.#files.check();`,
       replace: ``,
     }],
   },
