@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { addOnAbort, removeOnAbort } from "../../src/util/aborts.ts";
+import { joinSignals } from "../../src/util/aborts.ts";
 import { isInstance } from "../../src/util/realm.ts";
 import type { TimerClock } from "../../src/util/clock.ts";
 import { Ticker } from "../../src/util/timers.ts";
@@ -56,24 +56,21 @@ export async function withDeadline<T>(
   },
   task: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
-  const controller = new AbortController();
-  const abort = () => controller.abort(outer.reason);
+  const { abort, release, signal } = joinSignals(outer);
   const timer = clock.setTimer(() => {
     const reason = `timed out after ${ms} ms`;
-    controller.abort(new DialError(reason, { refused: false }));
+    abort(new DialError(reason, { refused: false }));
   }, ms);
-  addOnAbort(outer, abort);
-  if (outer.aborted) abort();
   try {
-    return await task(controller.signal);
+    return await task(signal);
   } catch (error) {
-    const { aborted, reason } = controller.signal;
+    const { aborted, reason } = signal;
     // Keep an error that wraps the abort reason, because it has more detail.
     const isWrapped = isInstance(error, Error) && error.cause === reason;
     throw aborted && !isWrapped ? reason : error;
   } finally {
     clock.clearTimer(timer);
-    removeOnAbort(outer, abort);
+    release();
   }
 }
 
