@@ -185,8 +185,8 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/sqlite/late_parts_test.ts"],
     scenario: "sqlite",
     patches: [{
-      find: `isInDoubt = this.#outcomes.has(call)`,
-      replace: `isInDoubt = false`,
+      find: `this.#outcomes.has(call) ||`,
+      replace: `false ||`,
     }],
   },
   {
