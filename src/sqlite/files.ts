@@ -9,8 +9,9 @@
  *
  * @module
  */
-import * as fs from "node:fs";
+import fs from "node:fs";
 import { join } from "node:path";
+import { failed } from "../../storage/common/errors.ts";
 import { type FileCheck, pinFile } from "../../storage/node/file_guard.ts";
 import { removePath } from "../../storage/node/file_system.ts";
 import { crc32 } from "../codec/checksum.ts";
@@ -152,9 +153,12 @@ export class CacheFile {
   }
 
   write(position: number, bytes: Uint8Array): void {
-    for (let at = 0; at < bytes.length;) {
-      const rest = bytes.length - at;
-      at += fs.writeSync(this.#open, bytes, at, rest, position + at);
+    try {
+      for (let at = 0, end = bytes.length; at < end;) {
+        at += fs.writeSync(this.#open, bytes, at, end - at, position + at);
+      }
+    } catch (error) {
+      throw failed(`write to "${this.path}"`, error);
     }
     if (position >= this.#flushAt && !this.#isFlushing) this.#flush(position);
   }

@@ -3,6 +3,7 @@ import { assertEquals, assertRejects } from "@std/assert";
 import fs from "node:fs";
 import { join } from "node:path";
 import { it } from "node:test";
+import { RaftError } from "@balsa/raft";
 import { SqlError } from "@balsa/raft/sqlite";
 import { openInline } from "./inline_member.ts";
 import { assertValues, cacheFile } from "./members.ts";
@@ -28,6 +29,28 @@ it("an endless insert fails at half of the free space, and ordinary ones continu
   await assertRejects(() => db.run(insert(-1)), SqlError, "full");
   for (let round = 0; round < 3; round++) await db.run(insert(300));
   await assertValues(db, [900], COUNT);
+});
+
+it("a full disk under the state file stops the member with storageFailed", async (t) => {
+  await using member = await openInline();
+  const { db, machine: { state: { file: { path } } } } = member;
+  await db.exec("CREATE TABLE t (a)");
+  const [{ ino }, { writeSync }] = [fs.statSync(path), fs];
+  const write = (descriptor: number, ...rest: [string]) => {
+    if (fs.fstatSync(descriptor).ino !== ino) {
+      return writeSync(descriptor, ...rest);
+    }
+    throw Object.assign(new Error("No space"), { code: "ENOSPC" });
+  };
+  const { mock } = t.mock.method(fs, "writeSync", write);
+  using _ = { [Symbol.dispose]: () => mock.restore() };
+  const error = await assertRejects(() => db.run(insert(1)), RaftError);
+  assertEquals([error.code, error.outcome], ["storageFailed", "unknown"]);
+  const { code, message } = await db.group.closed;
+  assertEquals(
+    [code, message],
+    ["storageFailed", `Cannot write to "${path}": the disk is full (ENOSPC)`],
+  );
 });
 
 it("a discarded scratch copy leaves no file behind", async () => {
