@@ -63,6 +63,7 @@ export class Engine {
   #checkWal: FileCheck | undefined;
   /** SQLite changes the WAL's salts on the first write after a checkpoint. */
   #salts: bigint | undefined;
+  #isLimited = false;
 
   private constructor(options: LoadedOptions, now: () => number) {
     this.#options = options;
@@ -97,7 +98,7 @@ export class Engine {
 
   /** Returns the outcomes of the first writes. */
   write(writes: readonly TimedWrite[]): PlainOutcome[] {
-    const [connection, startedAt] = [this.#connection, this.#now()];
+    const [connection, startedAt] = [this.#limited, this.#now()];
     return this.#runSlice(
       writes,
       ({ foreignKeys, statements, timeLeftMs }) =>
@@ -117,7 +118,7 @@ export class Engine {
     writes: readonly (readonly Statement[])[],
     maxBytes: number,
   ): ForwardedReply[] {
-    const [connection, hasTime] = [this.#connection, startSlice(this.#now)];
+    const [connection, hasTime] = [this.#limited, startSlice(this.#now)];
     const replies: ForwardedReply[] = [];
     const reserve = (reply: ForwardedReply) => {
       maxBytes -= estimateBytes(reply);
@@ -139,7 +140,7 @@ export class Engine {
   }
 
   begin(rules: Rules, keys?: "off"): void {
-    this.#connection.begin(rules, keys);
+    (rules.readOnly ? this.#connection : this.#limited).begin(rules, keys);
   }
 
   /** Runs all statements or none, even with `OR FAIL`. */
@@ -184,15 +185,15 @@ export class Engine {
   }
 
   migrate(migrations: MigrationList, rules: { foreignKeys: boolean }): number {
-    return applyNext(this.#connection, migrations, rules);
+    return applyNext(this.#limited, migrations, rules);
   }
 
   runScript(text: string): SqlOutput {
-    return runScript(this.#connection, text);
+    return runScript(this.#limited, text);
   }
 
   vacuum(): void {
-    vacuum(this.#connection);
+    vacuum(this.#limited);
   }
 
   import(source: string): Promise<void> {
@@ -209,7 +210,7 @@ export class Engine {
     if (connection.failure) throw connection.failure;
     // If the WAL was replaced, the round would succeed but lose its changes.
     this.#checkWal?.();
-    limitGrowth(connection, this.#options.path);
+    this.#isLimited = false;
     const [, frameCount] = connection.control("PRAGMA wal_checkpoint(NOOP)");
     const blocks = new Set<number>();
     if (frameCount === 0n) return blocks;
@@ -250,9 +251,18 @@ export class Engine {
     const { mode, path } = this.#options;
     const connection = this.#opened = new Connection(path, mode, this.#options);
     if (mode === "read") return connection;
-    // SQLite creates the WAL of a new database at this first read.
-    limitGrowth(connection, path);
+    // SQLite creates the WAL of a new database at the first read.
+    connection.control("PRAGMA schema_version");
+    this.#isLimited = false;
     this.#checkWal = pinFile(`${path}-wal`, { advice: CACHE_ADVICE });
+    return connection;
+  }
+
+  /** The connection, limited by the free space at the round's first write. */
+  get #limited(): Connection {
+    const connection = this.#connection;
+    if (!this.#isLimited) limitGrowth(connection, this.#options.path);
+    this.#isLimited = true;
     return connection;
   }
 

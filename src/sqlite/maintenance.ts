@@ -29,7 +29,7 @@ export function vacuum(connection: Connection): void {
 }
 
 /**
- * Lets the next round use half of the free disk space, so that an endless insert
+ * Lets a round use half of the free disk space, so that an endless insert
  * fails before Raft's log does. A member could not store a larger round anyway.
  */
 export function limitGrowth(connection: Connection, path: string): void {

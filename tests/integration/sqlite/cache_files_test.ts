@@ -31,6 +31,20 @@ it("an endless insert fails at half of the free space, and ordinary ones continu
   await assertValues(db, [900], COUNT);
 });
 
+it("the first write after space was freed may use it", async (t) => {
+  const space = { ...fs.statfsSync("."), bavail: 10, bsize: 4e3, frsize: 4e3 };
+  const { mock } = t.mock.method(fs, "statfsSync", () => space);
+  using _ = { [Symbol.dispose]: () => mock.restore() };
+  await using member = await openInline();
+  const { db } = member;
+  await db.exec("CREATE TABLE t (a)");
+  await assertRejects(() => db.run(insert(100)), SqlError, "full");
+  await db.transaction((tx) => tx.get(COUNT), { readOnly: true });
+  space.bavail = 1e3;
+  await db.run(insert(100));
+  await assertValues(db, [100], COUNT);
+});
+
 it("a full disk under the state file stops the member with storageFailed", async (t) => {
   await using member = await openInline();
   const { db, machine: { state: { file: { path } } } } = member;
