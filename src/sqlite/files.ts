@@ -154,8 +154,9 @@ export class CacheFile {
 
   write(position: number, bytes: Uint8Array): void {
     try {
-      for (let at = 0, end = bytes.length; at < end;) {
-        at += fs.writeSync(this.#open, bytes, at, end - at, position + at);
+      for (let at = 0; at < bytes.length;) {
+        const rest = bytes.length - at;
+        at += fs.writeSync(this.#open, bytes, at, rest, position + at);
       }
     } catch (error) {
       throw failed(`write to "${this.path}"`, error);
