@@ -4,6 +4,7 @@ import { after, before, describe, it } from "node:test";
 import { RaftError } from "@balsa/raft";
 import { SqlError, type Transaction } from "@balsa/raft/sqlite";
 import { startVirtualTime } from "../../support/host/virtual_time.ts";
+import { until } from "../../support/waiting.ts";
 import { openThree } from "./members.ts";
 
 const READ_ONLY = { readOnly: true };
@@ -18,7 +19,9 @@ describe("A read-only transaction", () => {
   let stopTime: () => void;
   before(async () => {
     stopTime = startVirtualTime({ realIo: true });
-    three = await openThree();
+    // State checks and the members' registrations would also add log entries.
+    three = await openThree({ tuning: { stateCheckMs: 0 } });
+    await until(() => three.leader.group.status().conf.storageIds.length === 3);
     await three.leader.exec("CREATE TABLE t AS SELECT 0 AS n");
   });
   after(() => three[Symbol.asyncDispose]().finally(stopTime));
