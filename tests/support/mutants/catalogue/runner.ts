@@ -46,9 +46,8 @@ export const RUNNER_MUTANTS: readonly Mutant[] = [
     what: "a machine is used again after an apply has failed",
     tests: ["tests/unit/rsm/machine_runner_test.ts"],
     patches: [{
-      find: `this.#failure = fatalError(action, cause, index);
-    return this.#failure;`,
-      replace: `return fatalError(action, cause, index);`,
+      find: `return this.#failure = isDisk`,
+      replace: `return isDisk`,
     }],
   },
   {
