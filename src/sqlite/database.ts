@@ -261,7 +261,7 @@ class MemberDatabase extends Handle implements Database {
 
   async close(): Promise<void> {
     const { clock, group, writer } = this.#context;
-    await within(writer.drain(), DRAIN_MS, { clock }).catch(noop);
+    await within(writer.queue.drain(), DRAIN_MS, { clock }).catch(noop);
     await group.stop();
   }
 

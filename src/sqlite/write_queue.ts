@@ -51,24 +51,22 @@ export class WriteQueue {
   readonly readOnlyCalls: Set<WriteCall> = new Set();
   /** The calls that the thread may commit, and that have no outcome yet. */
   committing: readonly WriteCall[] = [];
+  /** The calls that the current round has run. */
+  readonly outcomes: Map<WriteCall, SqlOutcome> = new Map();
+  /** The forwarded batch. The leader may run it until we get our next receipt. */
+  forwarded: { readonly id: number; readonly calls: WriteCall[] } | undefined;
   /** Set once no further call is admitted. */
   refusal: RaftError | undefined;
   readonly #group: SqliteGroup;
   readonly #settings: ReaderSettings;
-  readonly #mayHaveRun: (call: WriteCall) => boolean;
   readonly #shedder: LoadShedder;
   readonly #deadlocks = new DeadlockGuard<WriteCall>((blocked, why) =>
     this.fail(blocked, notWritten("timeout", why))
   );
 
-  constructor(
-    group: SqliteGroup,
-    settings: ReaderSettings,
-    mayHaveRun: (call: WriteCall) => boolean,
-  ) {
+  constructor(group: SqliteGroup, settings: ReaderSettings) {
     const { clock, timeoutMs } = this.#settings = settings;
     this.#group = group;
-    this.#mayHaveRun = mayHaveRun;
     this.#shedder = new LoadShedder(clock, timeoutMs, () => this.calls.size);
     group.closed.then(() => this.failIfStopped());
   }
@@ -119,6 +117,12 @@ export class WriteQueue {
     return promise;
   }
 
+  /** The writes that the current round has not run, oldest first. */
+  waiting(): IteratorObject<WriteCall> {
+    return this.calls.values()
+      .filter((call) => !call.options.readOnly && !this.outcomes.has(call));
+  }
+
   /** Refuses further calls, and resolves when the waiting ones have settled. */
   async drain(): Promise<void> {
     this.refusal ??= closedError();
@@ -139,8 +143,9 @@ export class WriteQueue {
 
   fail(calls: Iterable<WriteCall>, error: RaftError): void {
     for (const call of calls) {
-      const isInDoubt = this.committing.includes(call) ||
-        this.#mayHaveRun(call);
+      const isInDoubt = this.outcomes.has(call) ||
+        this.committing.includes(call) ||
+        this.forwarded?.calls.includes(call);
       const outcome = isInDoubt ? "unknown" : "notAppended";
       call.settle({ error: withOutcome(error, outcome) });
     }

@@ -67,19 +67,13 @@ export interface Context extends WriterSettings {
 }
 
 export class Writer {
+  readonly queue: WriteQueue;
   readonly #group: SqliteGroup;
   readonly #machine: SqliteMachine;
   readonly #settings: WriterSettings;
   readonly #clock: Clock;
   readonly #session: Session<Part, boolean>;
   readonly #coordinator: Coordinator;
-  readonly #queue: WriteQueue;
-  /** The calls that the current round has run. */
-  readonly #outcomes = new Map<WriteCall, SqlOutcome>();
-  /**
-   * The forwarded batch. The leader may run it until we get our next receipt.
-   */
-  #forwarded: { readonly id: number; readonly calls: WriteCall[] } | undefined;
   /** Batches forwarded by followers, each with its response callback. */
   readonly #batches = new Map<ForwardedBatch, () => void>();
   /** True while a slow read-only transaction occupies the scratch copy. */
@@ -98,13 +92,7 @@ export class Writer {
     this.#settings = settings;
     this.#clock = settings.clock;
     this.#session = group.session();
-    this.#queue = new WriteQueue(
-      group,
-      settings,
-      (call) =>
-        this.#outcomes.has(call) ||
-        this.#forwarded?.calls.includes(call) === true,
-    );
+    this.queue = new WriteQueue(group, settings);
     const take = (batch: ForwardedBatch) => this.#take(batch);
     this.#coordinator = new Coordinator(group, machine, this.#clock, take);
   }
@@ -114,7 +102,7 @@ export class Writer {
     work: WriteCall["work"],
     options: WriteCall["options"],
   ): Promise<unknown> {
-    const promise = this.#queue.add(work, options);
+    const promise = this.queue.add(work, options);
     runDetached(() => this.#run());
     return promise;
   }
@@ -128,14 +116,9 @@ export class Writer {
     return this.submit(run, { ...options, needsOwnRound: true }) as Promise<T>;
   }
 
-  /** Refuses further calls, and resolves when the waiting ones have settled. */
-  drain(): Promise<void> {
-    return this.#queue.drain();
-  }
-
   #take(batch: ForwardedBatch): Promise<void> {
     return new Promise((respond) => {
-      if (this.#declinesBatches || this.#queue.refusal) return respond();
+      if (this.#declinesBatches || this.queue.refusal) return respond();
       this.#batches.set(batch, respond);
       this.#run();
     });
@@ -145,17 +128,17 @@ export class Writer {
   async #run(): Promise<void> {
     if (this.#isRunning) return;
     this.#isRunning = true;
-    while (this.#queue.calls.size + this.#batches.size > 0) {
+    while (this.queue.calls.size + this.#batches.size > 0) {
       // Yield, so that the previous round's callers can join the next one.
       await pause(this.#clock);
-      this.#queue.sample();
+      this.queue.sample();
       try {
         await this.#step();
       } catch (cause) {
         this.#abandon(cause);
       }
     }
-    this.#queue.sample();
+    this.queue.sample();
     this.#isRunning = false;
   }
 
@@ -163,15 +146,15 @@ export class Writer {
     const { conf, id } = this.#group.status();
     if (conf.witnesses.includes(id)) {
       const why = `member ${id} is a witness and keeps no data`;
-      this.#queue.fail(this.#queue.calls, notWritten("noState", why));
+      this.queue.fail(this.queue.calls, notWritten("noState", why));
     }
-    const isStopped = this.#queue.failIfStopped();
+    const isStopped = this.queue.failIfStopped();
     await this.#runReadOnly();
     if (isStopped || !this.#coordinator.isLeader) {
       this.#respond();
       if (await this.#forward()) return;
     }
-    if (this.#batches.size === 0 && this.#waiting().next().done) return;
+    if (this.#batches.size === 0 && this.queue.waiting().next().done) return;
     const { scratch } = this.#machine;
     // The first copy of a large database is no reason to hold up the others.
     await scratch.use(noop);
@@ -182,14 +165,8 @@ export class Writer {
       const roundMs = this.#clock.now() - startedAt;
       this.#extraTurnMs = isAccepted || !scratch.version ? 0 : 2 * roundMs;
       if (!isAccepted) this.#failUnrepeatable();
-      this.#outcomes.clear();
+      this.queue.outcomes.clear();
     });
-  }
-
-  /** The writes that the current round has not run, oldest first. */
-  #waiting(): IteratorObject<WriteCall> {
-    return this.#queue.calls.values()
-      .filter((call) => !call.options.readOnly && !this.#outcomes.has(call));
   }
 
   /** Read-only transactions have passed a barrier, so they need no round. */
@@ -200,11 +177,11 @@ export class Writer {
       this.#declinesBatches = true;
       this.#respond();
     };
-    for (const call of this.#queue.readOnlyCalls) {
+    for (const call of this.queue.readOnlyCalls) {
       const timer = this.#clock.setTimer(decline, SLICE_MS);
       try {
         const run = () => this.#execute(call);
-        this.#queue.deliver(call, await this.#machine.scratch.use(run));
+        this.queue.deliver(call, await this.#machine.scratch.use(run));
       } finally {
         this.#clock.clearTimer(timer);
         this.#declinesBatches = false;
@@ -218,12 +195,12 @@ export class Writer {
    * here.
    */
   async #forward(): Promise<boolean> {
-    if (this.#forwarded !== undefined) return this.#takeReceipt();
+    if (this.queue.forwarded !== undefined) return this.#takeReceipt();
     if (this.#group.status().leader === null) return false;
     const { timeoutMs } = this.#settings;
     // The leader gives a statement only the default time.
     const calls = takeBatch(
-      this.#waiting(),
+      this.queue.waiting(),
       ({ options, work }) =>
         typeof work === "function" || options.foreignKeys === false ||
           Number(options.timeoutMs) > timeoutMs ||
@@ -233,7 +210,7 @@ export class Writer {
     );
     if (calls.length === 0) return false;
     const id = this.#newId();
-    this.#forwarded = { id, calls };
+    this.queue.forwarded = { id, calls };
     await this.#coordinator.forward({
       member: this.#group.id,
       id,
@@ -246,9 +223,9 @@ export class Writer {
   /** Settles the calls that the leader has run. Returns true if there were any. */
   #takeReceipt(): boolean {
     const receipt = this.#machine.summary.receipts.get(this.#group.id);
-    if (!this.#forwarded || receipt?.batch !== this.#forwarded.id) return false;
-    const { calls } = this.#forwarded;
-    this.#forwarded = undefined;
+    const { calls, id } = this.queue.forwarded ?? {};
+    if (!calls || !receipt || receipt.batch !== id) return false;
+    this.queue.forwarded = undefined;
     if (receipt.results.length === 0) {
       const why = "a purge has removed the result";
       const error = withOutcome(notWritten("sessionExpired", why), "unknown");
@@ -258,7 +235,7 @@ export class Writer {
     const replies = decodeOwnCbor(receipt.results) as ForwardedReply[];
     for (const [at, reply] of replies.entries()) {
       const outcome = "errcode" in reply ? fromPlain(reply) : { value: reply };
-      this.#queue.deliver(calls[at], outcome);
+      this.queue.deliver(calls[at], outcome);
     }
     return replies.length > 0;
   }
@@ -283,9 +260,9 @@ export class Writer {
     if (machine.summary.version === version + 1 && !machine.isApplying) {
       scratch.confirm();
     }
-    this.#forwarded = undefined;
-    for (const [call, outcome] of this.#outcomes) {
-      this.#queue.deliver(call, outcome);
+    this.queue.forwarded = undefined;
+    for (const [call, outcome] of this.queue.outcomes) {
+      this.queue.deliver(call, outcome);
     }
     this.#respond(batches);
     return true;
@@ -296,13 +273,13 @@ export class Writer {
     const { scratch } = this.#machine;
     const hasTime = startSlice(() => this.#clock.now());
     do {
-      const [first] = this.#waiting();
+      const [first] = this.queue.waiting();
       if (first === undefined) break;
-      if (first.options.needsOwnRound && this.#outcomes.size > 0) break;
+      if (first.options.needsOwnRound && this.queue.outcomes.size > 0) break;
       if (typeof first.work === "function") {
-        this.#outcomes.set(first, await this.#execute(first));
+        this.queue.outcomes.set(first, await this.#execute(first));
       } else await this.#runStatements();
-      this.#queue.committing = [];
+      this.queue.committing = [];
       if (first.options.needsOwnRound || scratch.version === undefined) {
         return false;
       }
@@ -328,8 +305,8 @@ export class Writer {
 
   /** Runs the oldest calls that consist of statements, as one job. */
   async #runStatements(): Promise<void> {
-    const calls = this.#queue.committing = takeBatch(
-      this.#waiting(),
+    const calls = this.queue.committing = takeBatch(
+      this.queue.waiting(),
       ({ work }) => typeof work === "function" ? undefined : work,
     );
     const now = this.#clock.now();
@@ -343,9 +320,9 @@ export class Writer {
     for (const [at, outcome] of outcomes.entries()) {
       const call = calls[at] as WriteCall;
       if (this.#clock.now() > call.deadline) {
-        this.#queue.fail([call], this.#queue.timeoutError());
+        this.queue.fail([call], this.queue.timeoutError());
       }
-      this.#outcomes.set(call, fromPlain(outcome));
+      this.queue.outcomes.set(call, fromPlain(outcome));
     }
   }
 
@@ -354,7 +331,7 @@ export class Writer {
     calls: readonly WriteCall[],
     signal?: AbortSignal,
   ): Promise<T | undefined> {
-    const hasCaller = () => calls.some((call) => this.#queue.calls.has(call));
+    const hasCaller = () => calls.some((call) => this.queue.calls.has(call));
     const { timeoutMs } = this.#settings;
     return this.#machine.scratch.limit(work, timeoutMs, hasCaller, signal);
   }
@@ -402,7 +379,8 @@ export class Writer {
     const head = { member: this.#group.id, round: this.#newId(), base };
     const commit = { blockCount, receipts, isImport: scratch.isImport };
     const step = Math.ceil(this.#settings.partBytes / BLOCK_BYTES);
-    const timeoutMs = this.#timeFor(this.#outcomes.keys());
+    const { outcomes } = this.queue;
+    const timeoutMs = this.#timeFor(outcomes.keys());
     for (let position = 0;; position++) {
       const rest = blocks.subarray(position * step);
       const patches = scratch.diff(rest.subarray(0, step), base + 1);
@@ -414,9 +392,9 @@ export class Writer {
         if (isLast || !result) return result;
       } catch (error) {
         if (!isRaftError(error)) throw error;
-        const calls = [...this.#outcomes.keys()];
-        if (!isLast || error.outcome === "notAppended") this.#outcomes.clear();
-        this.#queue.fail(calls, error);
+        const calls = [...outcomes.keys()];
+        if (!isLast || error.outcome === "notAppended") outcomes.clear();
+        this.queue.fail(calls, error);
         this.#respond();
         return false;
       }
@@ -424,7 +402,7 @@ export class Writer {
   }
 
   #failUnrepeatable(): void {
-    for (const call of this.#outcomes.keys()) {
+    for (const call of this.queue.outcomes.keys()) {
       if (call.options.retry !== false) continue;
       const why =
         "this member lost its turn during the transaction. Run it again";
@@ -434,15 +412,13 @@ export class Writer {
 
   /** Handles a file error, which can only occur before a round's last part. */
   #abandon(cause: unknown): void {
-    this.#outcomes.clear();
-    this.#queue.committing = [];
+    const { queue } = this;
+    queue.outcomes.clear();
+    queue.committing = [];
     this.#respond();
-    if (this.#queue.failIfStopped()) return;
+    if (queue.failIfStopped()) return;
     const message = `${ACTION}: ${messageOf(cause)}`;
-    this.#queue.fail(
-      this.#queue.calls,
-      new RaftError("storageFailed", message, { cause }),
-    );
+    queue.fail(queue.calls, new RaftError("storageFailed", message, { cause }));
   }
 
   #respond(batches = [...this.#batches.keys()]): void {

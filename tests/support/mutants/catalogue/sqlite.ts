@@ -66,7 +66,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/sqlite/rounds_test.ts"],
     patches: [{
       find:
-        `if (first.options.needsOwnRound && this.#outcomes.size > 0) break;`,
+        `if (first.options.needsOwnRound && this.queue.outcomes.size > 0) break;`,
       replace: ``,
     }],
   },
@@ -174,7 +174,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/sqlite/late_parts_test.ts"],
     scenario: "sqlite",
     patches: [{
-      find: `this.#forwarded?.calls.includes(call)`,
+      find: `this.forwarded?.calls.includes(call)`,
       replace: `false`,
     }],
   },
@@ -185,7 +185,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     tests: ["tests/integration/sqlite/late_parts_test.ts"],
     scenario: "sqlite",
     patches: [{
-      find: `this.#outcomes.has(call) ||`,
+      find: `this.outcomes.has(call) ||`,
       replace: `false ||`,
     }],
   },
