@@ -89,7 +89,7 @@ export async function startPostgres(parent: string): Promise<PostgresServers> {
 function findPrograms(): string {
   const inPath = process.env["PATH"]?.split(":")
     .map((folder) => join(folder, "initdb")).find(existsSync);
-  // A folder of links may lack the other programs.
+  // `initdb` may be a symlink in a directory that lacks `pg_isready`.
   if (inPath !== undefined) return dirname(realpathSync(inPath));
   const newest = globSync("/usr/lib/postgresql/*/bin/initdb").sort().at(-1);
   if (newest !== undefined) return dirname(newest);

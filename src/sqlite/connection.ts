@@ -186,8 +186,10 @@ export class Connection {
   }
 
   /**
-   * Runs `work` in a transaction, which it must commit. Starts over with the
-   * foreign keys off if one of its `count` statements needs that.
+   * Runs `work` in a transaction, and rolls back unless `work` commits. Retries
+   * with foreign keys off if a statement requires it.
+   *
+   * @param count The number of statements in `work`.
    */
   transact<T>(rules: Rules, count: number, work: () => T, keys?: "off"): T {
     try {

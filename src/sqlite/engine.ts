@@ -251,14 +251,14 @@ export class Engine {
     const { mode, path } = this.#options;
     const connection = this.#opened = new Connection(path, mode, this.#options);
     if (mode === "read") return connection;
-    // SQLite creates the WAL of a new database at the first read.
+    // SQLite creates a new database's WAL on the first read.
     connection.control("PRAGMA schema_version");
     this.#isLimited = false;
     this.#checkWal = pinFile(`${path}-wal`, { advice: CACHE_ADVICE });
     return connection;
   }
 
-  /** The connection, limited by the free space at the round's first write. */
+  /** Caps the database's growth once per round, based on the free disk space. */
   get #limited(): Connection {
     const connection = this.#connection;
     if (!this.#isLimited) limitGrowth(connection, this.#options.path);

@@ -1,6 +1,6 @@
 /**
- * The calls that wait for a member's scratch copy, from their admission until
- * they get a result, time out or are aborted.
+ * Tracks a member's pending writes and transactions, and handles their timeouts,
+ * aborts and load shedding.
  *
  * @module
  */

@@ -1,5 +1,5 @@
 /**
- * What both file engines keep beside their connection.
+ * File state that the SQLite and Deno KV storage engines have in common.
  *
  * @module
  */

@@ -31,7 +31,7 @@ it("an endless insert fails at half of the free space, and ordinary ones continu
   await assertValues(db, [900], COUNT);
 });
 
-it("the first write after space was freed may use it", async (t) => {
+it("a large write succeeds as soon as disk space is freed", async (t) => {
   const space = { ...fs.statfsSync("."), bavail: 10, bsize: 4e3, frsize: 4e3 };
   const { mock } = t.mock.method(fs, "statfsSync", () => space);
   using _ = { [Symbol.dispose]: () => mock.restore() };
@@ -45,7 +45,7 @@ it("the first write after space was freed may use it", async (t) => {
   await assertValues(db, [100], COUNT);
 });
 
-it("a full disk under the state file stops the member with storageFailed", async (t) => {
+it("ENOSPC on the state file stops the member with storageFailed", async (t) => {
   await using member = await openInline();
   const { db, machine: { state: { file: { path } } } } = member;
   await db.exec("CREATE TABLE t (a)");
