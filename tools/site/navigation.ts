@@ -70,7 +70,8 @@ const SECTIONS: readonly Section[] = [{
 }, {
   text: "Reference",
   folder: /^docs\/reference\//,
-  order: "entry-points options limits errors cli admin-api metrics",
+  order:
+    "entry-points options limits errors cli admin-api metrics compatibility older-versions",
   extra: [API],
 }, {
   text: "Examples",
