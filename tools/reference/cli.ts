@@ -13,15 +13,35 @@ import {
   TOKEN_FILE,
 } from "../../src/cli/commands.ts";
 import { allSections, formatFlag } from "../../src/cli/program.ts";
-import { code } from "./markdown.ts";
+import { code, codeList } from "./markdown.ts";
 
 /** The page explains these flags once, not for each command. */
 const COMMON = [ENDPOINT, TOKEN_FILE, ...TLS_FILES, GROUP, JSON_FORM];
+
+/** Every use of another flag by a command. */
+const USES = Object.values(allSections(BALSA))
+  .flatMap((section) => Object.values(section))
+  .flatMap(({ flags }) => flags)
+  .filter((flag) => !COMMON.includes(flag));
 
 export function commonFlags(): string {
   return flagList(COMMON);
 }
 
+export function sharedFlags(): string {
+  const shared = USES.filter(isShared);
+  const distinct = new Map(shared.map((flag) => [formatFlag(flag), flag]));
+  return flagList([...distinct.values()]);
+}
+
+/** Returns true if several commands take the flag, all with the same meaning. */
+function isShared(flag: FlagSpec): boolean {
+  const uses = [...COMMON, ...USES]
+    .filter((other) => formatFlag(other) === formatFlag(flag));
+  return uses.length > 1 && uses.every(({ help }) => help === flag.help);
+}
+
+/** Lists the commands. Their notes and examples are left to `balsa help`. */
 export function commands(): string {
   return Object.entries(allSections(BALSA)).flatMap(([title, section]) => [
     `## ${title}`,
@@ -29,15 +49,13 @@ export function commands(): string {
   ]).join("\n\n");
 }
 
-function describe([name, command]: [string, Command]): string[] {
-  const { examples, flags, help, notes = "", takes } = command;
-  const lines = examples.filter((example) => example !== "")
-    .map((example) => `balsa ${name} ${example}`);
+function describe([name, { flags, help, takes }]: [string, Command]): string[] {
+  const own = flags.filter((flag) => !COMMON.includes(flag));
+  const shared = own.filter(isShared).map((flag) => formatFlag(flag));
   return [
     `### ${code(`${name} ${takes}`)}`,
-    `${sentence(help)} ${markUp(notes)}`,
-    flagList(flags.filter((flag) => !COMMON.includes(flag))),
-    lines.length === 0 ? "" : ["```sh", ...lines, "```"].join("\n"),
+    sentence(help) + (shared.length > 0 ? ` Takes ${codeList(shared)}.` : ""),
+    flagList(own.filter((flag) => !isShared(flag))),
   ];
 }
 

@@ -19,7 +19,10 @@ function tableOf(section: string): string {
   const rows = [...members].map(([, comment = "", name = ""]) => {
     const { httpStatus, retryable } = new RaftError(name as RaftErrorCode, "");
     const meaning = comment.replace(/^\s*\*/gm, "");
-    return [code(name), retryable ? "yes" : "no", `${httpStatus}`, meaning];
+    // The page says that status 503 means retryable, so rows note the exceptions.
+    const note = retryable ? ", retryable" : ", not retryable";
+    const isException = retryable !== (httpStatus === 503);
+    return [code(name), httpStatus + (isException ? note : ""), meaning];
   });
-  return table(["Code", "Retryable", "HTTP", "Cause and remedy"], rows);
+  return table(["Code", "HTTP", "Cause and remedy"], rows);
 }

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { commands, commonFlags } from "./cli.ts";
+import { commands, commonFlags, sharedFlags } from "./cli.ts";
 import { experimentalList } from "./entry_points.ts";
 import { errorTables } from "./errors.ts";
 import { limitTables } from "./limits.ts";
@@ -19,7 +19,7 @@ const library = await sampleLibrary();
 updatePages({
   "docs/reference/admin-api.md": [adminRoutes(library.openApi)],
   "docs/reference/entry-points.md": [experimentalList()],
-  "docs/reference/cli.md": [commonFlags(), commands()],
+  "docs/reference/cli.md": [commonFlags(), sharedFlags(), commands()],
   "docs/reference/errors.md": errorTables(),
   "docs/reference/limits.md": [limitTables()],
   "docs/reference/metrics.md": [

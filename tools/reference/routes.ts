@@ -22,7 +22,6 @@ const OPERATION = z.object({
   parameters: z.array(z.object({ name: z.string(), in: z.string() }))
     .default([]),
   requestBody: BODY.optional(),
-  responses: z.record(z.string(), BODY),
 });
 
 const DOCUMENT = z.object({ paths: z.record(z.string(), z.looseObject({})) });
@@ -54,11 +53,10 @@ function routesOf(document: unknown): Route[] {
 }
 
 function describe(route: Route): string {
-  const { parameters, requestBody, responses, summary } = route;
+  const { parameters, requestBody, summary } = route;
   const parts = {
     Query: parameters.filter((it) => it.in === "query").map((it) => it.name),
     Body: fieldsOf(requestBody),
-    Response: fieldsOf(responses[200] ?? responses[201]),
   };
   const lines = Object.entries(parts).filter(([, names]) => names.length > 0)
     .map(([part, names]) => `${part}: ${codeList(names)}`);
