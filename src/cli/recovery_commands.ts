@@ -137,7 +137,7 @@ function* describeRepair(plan: RepairPlan): Generator<string> {
     const fenced = plan.fencedGroups
       .map((group) => ({ group, name: plan.names[group] }));
     yield `would fence ${describeGroups(fenced, Infinity)}`;
-    yield "  the unreadable data may have recorded a move, deletion or replacement of each, so it refuses all calls until you delete or restore it. See docs/runbooks/move-tenant.md#after-a-recovery";
+    yield "  the unreadable data may have recorded a move, deletion or replacement of each, so it refuses all calls until you delete or restore it. See docs/runbooks/tenants.md#after-a-recovery";
   }
   yield "The dropped data may include votes, acknowledged entries and whole groups of this member. So the repaired directory gets a new storage id, and groups that know the old one refuse this member.";
 }

@@ -63,6 +63,10 @@ export interface DurableWriteOptions extends WaitOptions {
  * `code` and `outcome`, or with `unreachable` if no object responds. An object
  * that the platform reports as overloaded is not asked again. The client has no
  * live queries, which an object serves itself (see `docs/deployment/edge.md`).
+ *
+ * Workers RPC limits the input and the result of a call to 32 MiB each. A write
+ * without an idempotency key or a `client` counts as a separate client, so the
+ * group may forget all but the last `sessions.maxClients` results.
  */
 export interface DurableClient<C, R, Q, A> {
   /** A method for each command of a machine from `defineMachine`. */

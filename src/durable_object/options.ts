@@ -13,8 +13,20 @@ import type { MemberOptions } from "../member/start_member.ts";
 
 /**
  * The options that groups and witnesses share. Those of `startMember` have
- * smaller defaults here, which fit the 128 MB of an object (see
- * `docs/deployment/edge.md`).
+ * smaller defaults here, which fit the 128 MB of an object:
+ *
+ * - `limits`: `maxStateBytes` is 19 MiB, `maxEntryBytes` and `maxFeedBytes` are
+ *   1 MiB, `maxPendingBytes` is 4 MiB, and `maxPendingCount` and
+ *   `maxPendingReads` are 4,096.
+ * - `sessions` keeps 10,000 retired clients, and 16,384 results of up to 4 MiB.
+ * - `snapshots` are taken every 1,000 entries or 4 MiB, with 500 trailing entries.
+ * - `tuning`: `maxInflightBytes` and `maxTailBytes` are 2 MiB,
+ *   `maxUncommittedBytes` is 4 MiB, and `maxCommittedBytes` is 1 MiB.
+ *   `heartbeatTicks` is 2, except for a witness.
+ *
+ * An object may have 10,000 timers at once, of which a member needs only a few. If
+ * your code takes the rest, the member stops with `invariantBroken`, and a later
+ * call restarts it. See also `docs/deployment/edge.md`.
  */
 export interface DurableOptions extends
   Pick<
@@ -65,6 +77,10 @@ export interface DurableGroupOptions<C, R, Q, A, E = C> extends DurableOptions {
    * machine's `tasks`. It is required if the machine has any. The second argument of
    * a function also holds the object's `member`, for reading the state. The objects
    * stay awake while a task runs, and hibernate until the next one is due.
+   *
+   * If a deployment or an eviction interrupts an attempt, alarms restart the objects
+   * within 10 seconds, and the task runs again. Servers in the same group call
+   * `member.work` themselves.
    */
   readonly work?:
     | NoInfer<TaskFunctions<Q, { readonly member: GroupFor<C, R, Q, A, E> }>>

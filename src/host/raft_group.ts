@@ -320,6 +320,11 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * A retry of an earlier command of a session then fails with `sessionExpired`,
    * and a watch that needs an earlier event fails with `compacted`.
    *
+   * Even without a purge, the result of a call without a key is left out of new
+   * snapshots and backups ten minutes after a member has applied or restored it.
+   * Replicated SQLite keeps the results of each follower's last forwarded statements
+   * until a purge.
+   *
    * @throws {RaftError} `unsupported` if the storage cannot erase data or the
    * machine has its own disk. `storageFailed` if data remains. The codes of
    * {@linkcode propose} and {@linkcode snapshot}. It is safe to call it again.

@@ -16,7 +16,7 @@ import {
 import type { StatusSources } from "./status.ts";
 
 export const LOST_PLAN =
-  "the group is fenced because it may have moved to another cluster, but the catalog has no record of that move. See docs/runbooks/move-tenant.md#after-a-recovery";
+  "the group is fenced because it may have moved to another cluster, but the catalog has no record of that move. See docs/runbooks/tenants.md#after-a-recovery";
 
 /** The problems of a machine that do not derive from its state. */
 const CALL_PROBLEMS = ["handlerBug", "callNearLimit", "callOverLimit"];

@@ -66,7 +66,7 @@ export interface ForceFromOptions {
   /**
    * Number of revisions to skip in addition to the usual ones, from 1 to 10^13.
    * The state machine's other counters, such as lease ids, advance equally.
-   * `docs/runbooks/restore.md` lists the rare cases that need it.
+   * The same option of `restore` describes the rare cases that need it.
    *
    * @default {none}
    */

@@ -10,7 +10,7 @@ import { formatCommand } from "../../util/quote_words.ts";
 import type { ForcedGroupPlan, ForcePlan } from "./force_plan.ts";
 
 export const REVIVAL_WARNING =
-  "warning: a group that has moved to another cluster since this data was written serves here again, and both copies accept writes. Delete such groups before clients connect. See docs/runbooks/move-tenant.md";
+  "warning: a group that has moved to another cluster since this data was written serves here again, and both copies accept writes. Delete such groups before clients connect. See docs/runbooks/tenants.md";
 
 export function* describeForce(plan: ForcePlan): Generator<string> {
   const { asGroup, directory, groups } = plan;

@@ -111,7 +111,21 @@ export interface RestoreOptions {
   /**
    * Number of revisions to skip in addition to the usual ones, from 1 to 10^13.
    * The state machine's other counters, such as lease ids, advance equally.
-   * `docs/runbooks/restore.md` lists the rare cases that need it.
+   *
+   * It is rarely needed, because a recovery takes its numbers from the server's
+   * clock: terms continue at about the Unix time in seconds, and the others at about
+   * the Unix time in microseconds. A group's first recovery skips more than it can
+   * have used. Between two recoveries, each second makes room for one election, for
+   * 10,000 log entries of a machine from `defineMachine`, or for a million revisions
+   * or lease ids. If the second recovery starts from older data than the first, the
+   * writes between the two count too. If that is too little, or the clock has gone
+   * back, skip a million for each missing second.
+   *
+   * If the clock is less than 1,000 seconds past the data's term, or outside the
+   * years 2001 to 2096, a recovery skips 100,000 to 200,000 seconds instead. Until
+   * the clock has caught up, the next recovery from older data can get lower
+   * numbers. Its chance of continuing at the same ones is about 1 in 100,000 for
+   * each second of room that the two histories use.
    *
    * @default {none}
    */

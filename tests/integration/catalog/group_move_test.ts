@@ -705,7 +705,7 @@ describe("An unfinished move", () => {
       assertMentions(mistyped.err, '"wset"', '"west"', "unfinished");
       const { err } = await moveByCli(east, west, "--cancel");
       // A wrong port would get the same message.
-      assertMentions(err, "host and port", "docs/runbooks/move-tenant.md");
+      assertMentions(err, "host and port", "docs/runbooks/tenants.md");
       assert(!err.includes("--lost"), err);
       const { code, out } = await moveByCli(
         east,

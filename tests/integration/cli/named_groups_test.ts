@@ -132,7 +132,7 @@ describe("the offline commands with a catalog", () => {
     const { out } = await balsa(...force);
     assertMatch(out, /"acme".* which has the best copy/);
     assert(out.split("\n").length <= 9, out);
-    assertMentions(out, "has moved", "move-tenant.md");
+    assertMentions(out, "has moved", "tenants.md");
     const [, flags = ""] = /add (--storage-id .*)/.exec(out) ?? [];
     assertEquals((await balsa(...force, ...flags.split(" "))).code, 0);
     await assertKeys("forced", { acme: "newer", late: "of late", t0: "of t0" });
@@ -377,7 +377,7 @@ describe("the offline commands with a catalog", () => {
       ],
     );
     assertEquals([code, out.includes("not include")], [0, false], err);
-    assertMentions(out, "has moved", "move-tenant.md");
+    assertMentions(out, "has moved", "tenants.md");
     await assertKeys("restored", { acme: "newer", [last]: `of ${last}` });
   });
 

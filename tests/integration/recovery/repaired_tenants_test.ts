@@ -231,7 +231,7 @@ describe("A repair of a catalog's host", () => {
         assert(await accepts(catalog.get("busy")));
         const gone = present(catalog.get("gone"));
         await assertRejects(() => put(gone, "key"), RaftError, "moving");
-        assertMentions(present(gone.problems()[0]).message, "move-tenant.md");
+        assertMentions(present(gone.problems()[0]).message, "tenants.md");
         await catalog.delete("gone");
         const backup = await present(catalog.get("idle")).backup();
         const options = { backup, force: true, replace: true };

@@ -6,11 +6,7 @@
  * `BALSA_UPDATE=1 deno task test tests/verify/docs/operations_test.ts` writes the
  * real output into the pages where it differs.
  */
-import {
-  MOVE_PAGE,
-  RECOVERY,
-  TENANT_PAGE,
-} from "../../support/e2e/docs/runbooks.ts";
+import { RECOVERY, TENANT_PAGE } from "../../support/e2e/docs/runbooks.ts";
 import { describePages } from "../../support/e2e/docs/shell_pages.ts";
 
 /** For each section with commands, the shell commands that set it up. */
@@ -95,7 +91,7 @@ const SHARED: readonly string[] = [
 const PAGES = [
   ...[...Deno.readDirSync("docs/runbooks")].map(({ name }) =>
     `docs/runbooks/${name}`
-  ).filter((page) => page !== TENANT_PAGE && page !== MOVE_PAGE),
+  ).filter((page) => page !== TENANT_PAGE),
   "docs/deployment/admin.md",
   "docs/deployment/production.md",
 ];

@@ -1,7 +1,6 @@
-/** Runs the runbooks for one tenant on the key-value example. */
+/** Runs the runbook for one tenant on the key-value example. */
 import {
   findBlock,
-  MOVE_PAGE,
   RESTORE,
   RESTORE_PAGE,
   TENANT_PAGE,
@@ -32,10 +31,10 @@ const prelude = `${kv.prelude}
     test "$(fetch "127.0.0.1:800$1/cluster/$2?key=order")" = "completed:coffee-\${3:-$2}"
   }
   refuses() { curl --silent "127.0.0.1:800$1/cluster/$2?key=order" | grep "$3"; }`;
-const MOVE = findBlock(MOVE_PAGE, "balsa groups move");
+const MOVE = findBlock(TENANT_PAGE, "balsa groups move");
 
-describePages("the runbooks for one tenant", {
-  pages: [TENANT_PAGE, MOVE_PAGE],
+describePages("the runbook for one tenant", {
+  pages: [TENANT_PAGE],
   prelude,
   adapt,
   situations: {

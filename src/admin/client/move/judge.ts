@@ -44,7 +44,7 @@ export function judgeSilence(
   // A wrong port looks like a dead cluster, and a pasted command would then leave
   // two copies. So this message has none.
   throw new Undecided(
-    `${error.message}. "${to}" may be serving the group, so check the host and port of the URL, and try its other hosts. Only if "${to}" is shut down for good, see docs/runbooks/move-tenant.md`,
+    `${error.message}. "${to}" may be serving the group, so check the host and port of the URL, and try its other hosts. Only if "${to}" is shut down for good, see docs/runbooks/tenants.md`,
   );
 }
 

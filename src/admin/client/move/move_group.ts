@@ -82,7 +82,7 @@ const OPTIONS = z.strictObject({
  * calls to the group get `groupMoving`, and afterwards `groupMoved`. No
  * acknowledged write is lost, and the two copies never both accept writes. The
  * source records the move, so after any failure it is safe to call this again,
- * from any process. See `docs/runbooks/move-tenant.md`.
+ * from any process. See `docs/runbooks/tenants.md`.
  *
  * @returns The deployment name of the cluster that serves the group.
  * @throws {TypeError | RangeError} If an argument is invalid.

@@ -10,8 +10,7 @@ export const STORAGES = ["wal", "sqlite", "deno-kv"] as const;
 export type StorageKind = typeof STORAGES[number];
 
 export const RESTORE_PAGE = "docs/runbooks/restore.md";
-export const TENANT_PAGE = "docs/runbooks/restore-tenant.md";
-export const MOVE_PAGE = "docs/runbooks/move-tenant.md";
+export const TENANT_PAGE = "docs/runbooks/tenants.md";
 export const LOST_QUORUM_PAGE = "docs/runbooks/lost-quorum.md";
 
 /** Returns the first code block of a page that contains `text`. */
