@@ -27,4 +27,9 @@ const section = readFileSync("CHANGELOG.md", "utf8").split(/^## /m)
 if (section === undefined) {
   refuse(`CHANGELOG.md has no section "## ${version}"`);
 }
+// The notes appear on the page of a release, where such a link leads nowhere.
+const [link] = /\]\((?!https:)[^)]*\)/.exec(section) ?? [];
+if (link !== undefined) {
+  refuse(`its notes have the relative link ${link.slice(1)}`);
+}
 console.log(section.slice(heading.length).trim());

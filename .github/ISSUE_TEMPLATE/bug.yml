@@ -9,7 +9,7 @@ body:
     id: versions
     attributes:
       label: Versions
-      placeholder: Balsa 0.1.0, Bun 1.5.0, Linux x64
+      placeholder: Balsa 0.2.0, Bun 1.5.0, Linux x64
     validations:
       required: true
   - type: textarea

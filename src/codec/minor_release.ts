@@ -10,10 +10,13 @@ import { RaftError } from "../contracts/errors.ts";
  * The position of this release among all minor releases: 1 for 0.1.x. A test
  * compares it with the changelog.
  */
-export const MINOR_RELEASE: number = 1;
+export const MINOR_RELEASE: number = 2;
 
-/** The release that a storage without a release record belongs to. */
-export const FIRST_RELEASE = 1;
+/**
+ * The release that a storage without a release record counts as. The first two
+ * releases need no record, because no rollback from them can skip a release.
+ */
+export const UNRECORDED_RELEASE = 2;
 
 /** Returns the error for data that only a later release understands. */
 export function newerFormat(action: string, what: string): RaftError {
@@ -52,5 +55,5 @@ export interface ProtocolRange {
  * fails.
  */
 export function protocolVersions(release: number): ProtocolRange {
-  return { min: Math.max(FIRST_RELEASE, release - 1), max: release };
+  return { min: Math.max(1, release - 1), max: release };
 }

@@ -33,9 +33,9 @@ import {
 } from "../../codec/host_records.ts";
 import { type DivergenceRecord, refuseDiverged } from "../health/divergence.ts";
 import {
-  FIRST_RELEASE,
   MINOR_RELEASE,
   refuseLongRollback,
+  UNRECORDED_RELEASE,
 } from "../../codec/minor_release.ts";
 import { EarlierLease } from "../reads/earlier_lease.ts";
 import { leaseTicks } from "../settings.ts";
@@ -66,7 +66,7 @@ export class Tombstones {
   readonly #ids = new Map<GroupId, readonly MemberId[]>();
   readonly #divergences = new Map<GroupId, Divergence>();
   readonly #leases = new Map<GroupId, number>();
-  #release = FIRST_RELEASE;
+  #release = UNRECORDED_RELEASE;
   #recovery: RecoveryRecord | undefined;
   #storages: StorageSet | undefined;
   /** Number of valid tombstones. */
@@ -248,7 +248,9 @@ export class Tombstones {
         divergence,
       })),
       ...[...this.#leases].map(([group, leaseMs]) => ({ group, leaseMs })),
-      ...this.#release === FIRST_RELEASE ? [] : [{ release: this.#release }],
+      ...this.#release === UNRECORDED_RELEASE
+        ? []
+        : [{ release: this.#release }],
       ...this.#storages === undefined ? [] : [this.#storages],
       ...this.#recovery === undefined ? [] : [this.#recovery],
     ];

@@ -14,7 +14,10 @@ import {
   type SuccessorRecord,
   TOMBSTONE_GROUP,
 } from "../../codec/host_records.ts";
-import { FIRST_RELEASE, MINOR_RELEASE } from "../../codec/minor_release.ts";
+import {
+  MINOR_RELEASE,
+  UNRECORDED_RELEASE,
+} from "../../codec/minor_release.ts";
 import { isRaftError, reasonOf } from "../../contracts/errors.ts";
 import type { Storage } from "../../contracts/storage.ts";
 import { appendHostRecord, readHostRecords } from "./copy_group.ts";
@@ -90,7 +93,7 @@ export async function recoverOnce(
 
 /** Records that this release has written the data. */
 export async function recordRelease(storage: Storage): Promise<void> {
-  if (MINOR_RELEASE === FIRST_RELEASE) return;
+  if (MINOR_RELEASE === UNRECORDED_RELEASE) return;
   await appendHostRecord(storage, { release: MINOR_RELEASE });
 }
 

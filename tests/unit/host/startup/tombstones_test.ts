@@ -56,6 +56,17 @@ describe("Tombstones", () => {
     }
   });
 
+  it("records the second release only after a rollback to it", async () => {
+    const storage = await openStorage();
+    await (await load(storage)).recordRelease(2);
+    assertEquals(await storage.readGroup(TOMBSTONE_GROUP), undefined);
+    await (await load(storage)).recordRelease(3);
+    const upgraded = await load(storage);
+    assertThrows(() => upgraded.refuseLongRollback(1), RaftError);
+    await upgraded.recordRelease(2);
+    (await load(storage)).refuseLongRollback(1);
+  });
+
   it("stores each destroyed member as the CBOR array [group, id]", async () => {
     const storage = await openStorage();
     const tombstones = await load(storage);
