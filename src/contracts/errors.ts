@@ -480,7 +480,7 @@ const HTTP_STATUS: Readonly<Record<RaftErrorCode, RaftError["httpStatus"]>> = {
  * the write did not happen. `unknown` means that it may have happened or still
  * may, so a retry is safe only with the same idempotency key or session.
  *
- * See `docs/guides/writes.md` and `docs/reference/errors.md`.
+ * See `docs/guides/reads-and-writes.md` and `docs/reference/errors.md`.
  *
  * @typeParam Code The type to which `error.code` is narrowed.
  * @param error Any value.

@@ -305,7 +305,8 @@ export interface MachineHooks<Command, Event = Command> {
    * latest commands, so the next `count` numbers may already have been used.
    * All members call `skipRevisions` at the same log index, `index`. The method
    * must be as deterministic as `apply`. A machine with its own disk must then
-   * store `index` as its `appliedIndex`. `count` can exceed 10^15.
+   * store `index` as its `appliedIndex`. `count` can exceed 10^15, so multiply
+   * neither it nor the counters.
    */
   skipRevisions?(count: number, index: LogIndex): void | Promise<void>;
 }

@@ -501,7 +501,7 @@ export interface DefinedGroup<C, R, Q, A, E = C>
    * the input of the task's `report` command, which takes effect exactly once.
    *
    * Resolves when the member stops or `options.signal` aborts.
-   * See `docs/guides/machines.md`.
+   * See `docs/guides/tasks.md`.
    *
    * @throws {TypeError} If the machine has no tasks, a function is missing, or
    * the member already has a worker.

@@ -89,6 +89,8 @@ export interface ShutdownOptions {
    * 15 MiB, so it starts only once `defineMachine` has been called. It is idle
    * while an inspector is open.
    *
+   * It does not cover tasks, machine classes, or code that runs before this call.
+   *
    * @default {true}
    */
   readonly watchdog?: boolean | undefined;

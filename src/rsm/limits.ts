@@ -18,6 +18,9 @@ import {
  *
  * If the group has dropped the data about a command, it refuses the command
  * with `sessionExpired` and never applies it again.
+ *
+ * The results of commands with a `sequence` have no age limit, but a purge drops
+ * them. Other results expire after ten minutes.
  */
 export interface SessionLimitOptions {
   /**
@@ -34,7 +37,8 @@ export interface SessionLimitOptions {
    * results (retired clients), at least 0. The group stores the highest
    * sequence number of each, which takes about 200 bytes. Beyond this limit it
    * forgets the client that retired first. It then refuses every command that
-   * could be a retry by this client, see `docs/guides/sessions.md`.
+   * could be a retry by this client, see
+   * `docs/guides/machine-classes.md#forgotten-clients`.
    *
    * The limit applies separately to clients that choose their own sequence
    * numbers without passing `afterIndex`, and to all other clients.

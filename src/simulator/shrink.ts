@@ -69,6 +69,33 @@ const DEFAULT_MAX_RUNS = 400;
  *
  * @returns `undefined` if the run does not fail.
  * @throws {TypeError} If an option does not exist.
+ *
+ * @example Shrink a failing seed
+ * ```ts
+ * import assert from "node:assert/strict";
+ * import { defineMachine } from "@balsa/raft";
+ * import { shrink, simulate } from "@balsa/raft/simulator";
+ *
+ * const newLottery = defineMachine({
+ *   state: { winner: 1 },
+ *   // A bug: the tickets are numbered from 1.
+ *   commands: { draw: { run: (state) => state.winner = Math.random() * 5 | 0 } },
+ * });
+ *
+ * const smallest = await shrink({
+ *   run: (overrides) =>
+ *     simulate({
+ *       seed: 3,
+ *       machine: newLottery,
+ *       next: () => ({ type: "command", command: { name: "draw" } }),
+ *       invariant: ({ winner }) => winner >= 1,
+ *       overrides,
+ *     }),
+ *   maxRuns: 50,
+ * });
+ * // `smallest.overrides` reproduces the run.
+ * assert.match(smallest?.result.failure?.message ?? "", /invariant/);
+ * ```
  */
 export async function shrink(
   options: ShrinkOptions,

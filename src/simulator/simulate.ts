@@ -57,6 +57,9 @@ export interface SimulateOptions<
    * Creates the state machine: the result of `defineMachine`, or a function
    * such as `() => new MyMachine()`. It is called whenever a member starts, and
    * a few times without `owner` to inspect the machine.
+   *
+   * `disk` is a `Map` that survives simulated crashes. A class that persists its
+   * own state should use it in place of files.
    */
   readonly machine: (
     disk: MachineDisk,
@@ -82,6 +85,10 @@ export interface SimulateOptions<
    * Creates the next release of `machine`. During the fault phase, members
    * restart with either release. Then all of them upgrade or, sometimes, roll
    * back if the version has not been raised yet.
+   *
+   * With machine classes, the run fails if a member receives a command that its
+   * schema rejects. Test new commands in a separate run, with the new release as
+   * `machine`.
    */
   readonly upgrade?:
     | ((disk: MachineDisk, owner?: MachineOwner) => Upgrade)

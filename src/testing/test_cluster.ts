@@ -101,6 +101,9 @@ export interface TestCluster<NewMachine extends () => unknown>
    * The retries and timeouts of tasks follow this clock too. Before it moves, running
    * tasks and pending calls get up to a second of real time to finish.
    *
+   * That second also covers the tasks that they schedule in turn, so call
+   * `advance(0)` until a long chain has ended.
+   *
    * Without a majority, only the clock moves, and the timers fire late.
    */
   advance(ms: number): Promise<void>;

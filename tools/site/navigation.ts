@@ -48,12 +48,12 @@ const SECTIONS: readonly Section[] = [{
   text: "Build a service",
   folder: GUIDES,
   order:
-    "machines indexes tasks writes upgrades clients tenants reads development testing leader-jobs",
+    "machines indexes tasks reads-and-writes upgrades clients tenants development testing leader-jobs",
   isOpen: true,
 }, {
   text: "Other state machines",
   folder: GUIDES,
-  order: "kv-machine sqlite sqlite-orms machine-classes sessions",
+  order: "kv-machine sqlite sqlite-orms machine-classes",
 }, {
   text: "Extend Balsa",
   folder: GUIDES,
@@ -71,7 +71,7 @@ const SECTIONS: readonly Section[] = [{
   text: "Reference",
   folder: /^docs\/reference\//,
   order:
-    "entry-points options limits errors cli admin-api metrics compatibility older-versions",
+    "entry-points machines options limits errors cli admin-api metrics compatibility older-versions",
   extra: [API],
 }, {
   text: "Examples",

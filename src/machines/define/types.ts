@@ -185,6 +185,9 @@ export interface CommandContext<Inputs = unknown, Event = never> {
    * Timers follow the current leader's wall clock, and those for the same time
    * fire in the order in which they were started. If the command throws, it is
    * retried after 1 s, then at intervals that double up to a minute.
+   *
+   * After the clock has gone back, the command may see a `Date.now()` before its
+   * original deadline.
    */
   after<Name extends unknown extends Inputs ? string : keyof Inputs>(
     delayMs: number,
@@ -215,6 +218,9 @@ export type ReadonlyState<State> = {
  * converted when they are read, and rewritten in the background, so a large
  * table causes no pause. Until a row is rewritten, each query converts it anew,
  * so derive a new id from the row's key rather than from random numbers.
+ *
+ * `$fields` runs in one piece and blocks the member, so use a command to process
+ * a large table in batches.
  *
  * The newest migration must return the table's row type. A function fails if it
  * drops a property without naming it, as happens when `...row` is forgotten.

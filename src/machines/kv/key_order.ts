@@ -153,6 +153,9 @@ export function utf8Length(text: string): number {
  * Returns true if `key` is well-formed text or a result of
  * {@linkcode keyFromBytes}, and has 1 to `KV_LIMITS.maxKeyBytes` bytes. Returns
  * false for reserved keys, so check the keys of untrusted clients with it.
+ *
+ * Keys that begin with `"\udc00app/"` are reserved for your program. Lists and
+ * watches of ordinary keys omit them.
  */
 export function isKvKey(key: string): boolean {
   return key !== "" && isCanonical(key, KV_LIMITS.maxKeyBytes);

@@ -33,10 +33,10 @@ describe("sidebarOf", () => {
   });
 
   it("puts a new page at the end of its section", () => {
-    const sidebar = sidebarOf(["guides/added", "guides/reads"].map(page));
+    const sidebar = sidebarOf(["guides/added", "guides/tasks"].map(page));
     const guides = sidebar.find(({ text }) => text === "Build a service");
     assertEquals(guides?.items?.map(({ text }) => text), [
-      "guides/reads",
+      "guides/tasks",
       "guides/added",
     ]);
   });
