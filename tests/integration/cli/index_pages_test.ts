@@ -50,18 +50,27 @@ describe("balsa data --index", () => {
       { to: "12", isSent: true, sentAt: new Date(5) },
       { to: "123" },
       { to: "\ud800" },
+      { to: "[a, b]", sentAt: new Date(10) },
+      { to: "Ada Lovelace", sentAt: new Date(11) },
     ], async (cluster) => {
       const member = cluster.member(1);
       const cases: [index: string, prefix: string, found: number[]][] = [
-        ["byTo", "", [1, 2, 0, 3]],
+        ["byTo", "", [1, 2, 5, 4, 0, 3]],
         ["byTo", "12", [1]],
         ["byTo", '"12"', [1]],
         ["byTo", "true", [0]],
         ["byTo", '"\\ud800"', [3]],
-        ["bySent", "a", [2, 0]],
+        ["bySent", "a", [2, 4, 0]],
         ["bySent", '["b",true]', [1]],
-        ["byFlag", "false", [2, 3]],
-        ["byTime", "[]", [2, 3, 1, 0]],
+        ["bySent", "[b, true]", [1]],
+        ["bySent", ' [ "b" , false ] ', [3, 5]],
+        ["bySent", "a, true", [0]],
+        ["bySent", "[c, true]", []],
+        ["byTo", "[a, b]", [4]],
+        ["byTo", '[ "[a, b]" ]', [4]],
+        ["byTo", "[Ada Lovelace]", [5]],
+        ["byFlag", "false", [2, 4, 3, 5]],
+        ["byTime", "[]", [2, 3, 1, 0, 4, 5]],
         ["byTime", "null", [2, 3]],
         ["byTime", "5", [1]],
         ["byTime", '{"$date":"1970-01-01T00:00:00.009Z"}', [0]],
@@ -69,7 +78,10 @@ describe("balsa data --index", () => {
       for (const [index, prefix, found] of cases) {
         assertEquals(await find(member, index, prefix), found, prefix);
       }
-      assertMatch(await operate(member, "data"), /mails +4 +.*byTo.*bySent/);
+      const args = ["data", "mails", "--prefix", "[b, 3]"];
+      const rows = await listJson(member, ...args);
+      assertEquals(rows.map(({ key }) => key), [["b", 3]]);
+      assertMatch(await operate(member, "data"), /mails +6 +.*byTo.*bySent/);
     }));
 
   it("lists every row of an index that spans several pages once", () =>

@@ -38,6 +38,7 @@ import {
   decodeTimer,
   TIMERS,
 } from "../../../machines/define/timers/timer_table.ts";
+import { parseOrNull } from "../../../util/parse_json.ts";
 import { HttpError } from "../../http_error.ts";
 import { type PageBody, type PageQuery, parseKeyText } from "./schemas.ts";
 
@@ -169,6 +170,7 @@ async function findBounds(
   const hasStrings = typeof [sample].flat()[0] === "string";
   const text = key ?? prefix;
   const readings = [() => parseKeyText(text, hasStrings), () => text];
+  if (key === undefined) readings.push(() => parseList(text));
   return await findReading(source, { table }, readings, (json) => {
     const start = fromJson(json);
     if (key !== undefined) return only(encodeKey(start));
@@ -203,14 +205,11 @@ async function findIndexBounds(
   // Whether 12 means 12 or "12" depends on the first values of the index.
   const strings = toIndexBounds({ id, ...found }, { from: [""] });
   const { rows } = await source.scan({ table, index, ...strings, limit: 1 });
-  const asJson = () =>
-    /^(?:true|false|null)$/.test(prefix)
-      ? JSON.parse(prefix)
-      : parseKeyText(prefix);
+  const asList = () => parseList(prefix);
   const hasStrings = rows.length > 0;
   const readings = hasStrings
-    ? [() => parseKeyText(prefix, hasStrings), () => prefix, asJson]
-    : [asJson];
+    ? [() => parseKeyText(prefix, hasStrings), () => prefix, asList]
+    : [asList];
   return await findReading(
     source,
     { table, index },
@@ -218,6 +217,16 @@ async function findIndexBounds(
     (json) =>
       toIndexBounds({ id, ...found }, { prefix: [fromJson(json)].flat() }),
   );
+}
+
+/** Parses a JSON array whose brackets and quotes are optional, as in `ready, 3`. */
+function parseList(text: string): unknown {
+  const items = text.trim().replace(/^\[(.*)\]$/s, "$1").replace(
+    /"(?:\\.|[^"\\])*"?|[^\s,][^,]*/g,
+    (item) =>
+      parseOrNull(`[${item}]`) === null ? JSON.stringify(item.trim()) : item,
+  );
+  return parseKeyText(`[${items}]`);
 }
 
 /**
