@@ -26,7 +26,7 @@ const member = location.extend({
 });
 export type MemberBody = z.infer<typeof member>;
 
-const reachable = z.string().max(255, IF_VALID).refine(
+const reachable = z.string().trim().max(255, IF_VALID).refine(
   isPeerAddress,
   "expected HOST:PORT that the other members can reach, so not 0.0.0.0 or [::]; with WebSockets, a ws:// or wss:// URL",
 );

@@ -56,6 +56,7 @@ export function adviseOnCode(
       ? `; check ${names.token}${cert}`
       : `; use ${names.credentials}`;
   }
+  if (code === "noTables") return "; choose another group with --group";
   if (code === "noSuchGroup") {
     return phrase`; ${suggest("groups")} lists the groups`;
   }

@@ -33,7 +33,6 @@ import {
   phrase,
   phraseRefusal,
 } from "../../../util/phrase.ts";
-import { suggest } from "../../../util/suggestions.ts";
 import { audit, identify } from "../../http/audit.ts";
 import {
   findDatabase,
@@ -108,11 +107,7 @@ function findMember(context: Context, view: HostView): AnyDefinedGroup {
   const reason = view.catalog?.member.group === member.group
     ? "it is the catalog, which has no tables"
     : "its machine is not from defineMachine()";
-  const message = phrase`Cannot use ${
-    nameGroup(name)
-  }: ${reason}. Choose another group with --group; ${
-    suggest("groups")
-  } lists them`;
+  const message = `Cannot use ${nameGroup(name)}: ${reason}`;
   throw new HttpError(404, "noTables", message);
 }
 
