@@ -133,6 +133,12 @@ export function summarizeHealth(
     const title = `${formatList(["Writes fail", ...found])}.`;
     return { health: "bad", title, advice, pages, reasons: observer.reasons };
   }
+  // The configuration does not say whether a learner was meant to become a voter.
+  for (const { id } of members.filter(({ kind }) => kind === "learner")) {
+    advice.push(
+      `Member ${id} is a learner, so it does not vote. If it should, promote it under "Change member ${id}".`,
+    );
+  }
   const { length } = members;
   return {
     health: found.length + unknown.length === 0 ? "good" : "warning",

@@ -163,9 +163,14 @@ export class Reporter {
   async follow(group: Pick<AnyGroup, "events" | "id">): Promise<void> {
     const { id } = group;
     this.#add(id, "start", `Member ${id} started`);
+    // Until it has caught up, a member replays old membership changes.
+    let isReplaying = true;
     for await (const event of group.events()) {
-      const text = this.#describe(event, `Member ${id}`);
-      if (text !== undefined) this.#add(id, event.type, formatPublicly(text));
+      const { type } = event;
+      if (type === "ready") isReplaying = false;
+      const text = formatPublicly(this.#describe(event, `Member ${id}`) ?? "");
+      if (isReplaying && type === "membership") this.#last.set(type, text);
+      else if (text !== "") this.#add(id, type, text);
     }
   }
 
@@ -187,8 +192,6 @@ export class Reporter {
         }
         return `Member ${event.leader} is the leader of term ${event.term}`;
       case "membership":
-        // A member that joins starts without a configuration.
-        if (event.conf.voters.length === 0) return undefined;
         return `The voters are ${event.conf.voters.join(", ")}`;
       case "peer": {
         const { id, state } = event;

@@ -104,7 +104,7 @@ export function route<const Method extends string, const Path extends string>(
       context.header("cache-control", NOT_CACHED);
       await next();
       const { headers } = context.res;
-      if (!/json|text\/plain/.test(headers.get("content-type") ?? "")) return;
+      if (!/json|html|plain/.test(headers.get("content-type") ?? "")) return;
       // A response to HEAD has no body to take the length from.
       const { byteLength } = await context.res.clone().arrayBuffer();
       context.res.headers.set("content-length", `${byteLength}`);

@@ -52,6 +52,20 @@ describe("the dashboard", () => {
     assertEachMentions(lines, ["started"], problem, problem);
   });
 
+  it("reports membership changes only once the member has caught up", async () => {
+    const { conf } = cluster.at(1).member.status();
+    const change = (...voters: number[]): GroupEvent => (
+      { type: "membership", conf: { ...conf, voters }, index: 0 }
+    );
+    const lines = await linesOf([
+      ...[change(), change(1, 2), change(1, 2, 3)],
+      { type: "ready" },
+      // Adding a learner does not change the voters.
+      ...[change(1, 2, 3), change(1, 3)],
+    ]);
+    assertEachMentions(lines, ["started"], ["caught up"], [/voters are 1, 3$/]);
+  });
+
   it("reports only the first of several failed snapshots", async () => {
     const failed = (index: number): GroupEvent => {
       const reason = `cannot write /data/${index}.snapshot`;
@@ -110,7 +124,12 @@ describe("the dashboard", () => {
     const gzip = { headers: { "accept-encoding": "gzip, br" } };
     const compressed = await cluster.at(1).app.request("/", gzip);
     assertEquals(compressed.headers.get("content-encoding"), "gzip");
-    assertEquals(gunzipSync(await compressed.arrayBuffer()).toString(), text);
+    const bytes = await compressed.arrayBuffer();
+    assertEquals(gunzipSync(bytes).toString(), text);
+    assertEquals(
+      [headers, compressed.headers].map((one) => one.get("content-length")),
+      [`${new Blob([text]).size}`, `${bytes.byteLength}`],
+    );
   });
 
   it("sends the state and events on connect, then a state update every second", async () => {

@@ -75,6 +75,12 @@ describe("the dashboard's health summary", () => {
       [/^Nothing/],
     ],
     [
+      "a running learner, which may have been meant to vote",
+      [leading({ members: [member(1), member(2, { role: "learner" })] })],
+      [WORKS, 2, "running"],
+      [/^Member 2 is a learner/, "promote"],
+    ],
+    [
       "a leader whose release cannot use the state",
       [leading({ isIncompatible: true, serving: false })],
       ["may fail", "stored data"],
