@@ -37,6 +37,8 @@ const callField = $("#call select");
 /** What is shown. `previous` is the place of the preceding page. */
 let place = {};
 let loading;
+/** Identifies the call whose result the Run form waits for. */
+let latestRun = 0;
 
 const dataPath = (group) => `/groups/${encodeURIComponent(group)}/data`;
 
@@ -80,18 +82,12 @@ function withTyped(fields, name, text) {
 async function browse(wanted) {
   loading?.abort();
   const { signal } = loading = new AbortController();
-  const get = async (path) => {
-    const response = await fetch(BASE + path, { headers: headers(), signal });
-    if (response.status === 401 || response.status === 403) askForAdminToken();
-    await check(response);
-    return await response.json();
-  };
   place = wanted;
-  const { after = "", group, index, prefix = "" } = wanted;
+  const { after = "", group, index, prefix = "", previous } = wanted;
   prefixField.value = prefix;
   try {
     showGroupChoice();
-    const overview = await get(dataPath(group));
+    const overview = await get(dataPath(group), signal);
     const table = wanted.table ??= overview.tables[0]?.name;
     showOverview(overview);
     if (table === undefined) throw new Error("There are no tables yet");
@@ -102,20 +98,23 @@ async function browse(wanted) {
       after,
       limit: PAGE_ROWS,
     });
-    const getRows = (query) => get(`${dataPath(group)}/rows?${query}`);
+    const getRows = (query) => get(`${dataPath(group)}/rows?${query}`, signal);
     const page = await getRows(query);
-    const isMiss = page.rows.length === 0 && prefix !== "" && after === "";
+    // The rows of this page may have been deleted.
+    if (page.rows.length === 0 && previous) return await browse(previous);
+    const isMiss = page.rows.length === 0 && prefix !== "";
     const all = isMiss &&
       await getRows(new URLSearchParams({ table, limit: 1 }));
     showRows(page, wanted);
     if (isMiss) write($("#range"), explainMiss(wanted, all.rows[0]));
     write($("#data-error"), "");
-  } catch ({ message }) {
+  } catch (error) {
     if (signal.aborted) return;
+    if (needsToken(error)) askForAdminToken();
     if (wanted.table === undefined) showOverview({});
     showRows({ actions: [], columns: [], rows: [] }, wanted);
     write($("#range"), "");
-    write($("#data-error"), message);
+    write($("#data-error"), describeError(error));
   }
 }
 
@@ -139,9 +138,8 @@ function askForAdminToken() {
   // An open dialog asks for the token itself, and may hold an unsaved edit.
   if (dialog.open) return;
   const text = "Only the admin token gives access to the data.";
-  ask("Enter the admin token", text, async (signal) => {
-    const url = BASE + dataPath(cluster.dataGroup);
-    await check(await fetch(url, { headers: headers(), signal }));
+  ask("Enter the admin token", text, async () => {
+    await get(dataPath(cluster.dataGroup));
     browse(place);
   }, tokenField);
 }
@@ -361,14 +359,13 @@ function createRepairButton(
       : `${table}[${stringify(key)}]`
   }`;
   const editor = $("#editor textarea");
-  const send = async (signal) => {
+  const send = async () => {
     const repair = id ? { action, id } : { action, table, key, etag };
     const body = action === "set"
       ? withTyped(repair, "value", editor.value)
       : repair;
     // Also reload after a conflict, so that the next edit starts from the new row.
-    await post(`${dataPath(group)}/repair`, body, signal)
-      .finally(() => browse(place));
+    await post(`${dataPath(group)}/repair`, body).finally(() => browse(place));
   };
   const onclick = () => {
     editor.defaultValue = stringify(value, 2);
@@ -385,20 +382,23 @@ let pendingKeys = {};
 try {
   pendingKeys = sessionStorage;
 } catch { /* The keys stay in memory. */ }
+const retriedKeys = new Set();
 
 /** Sends a command with the same key until its result arrives. */
-async function sendCommand(path, call, signal) {
+async function sendCommand(path, call) {
   const id = nameRequest(path, call);
+  if (pendingKeys[id] !== undefined) retriedKeys.add(pendingKeys[id]);
   // `randomUUID` needs HTTPS.
   pendingKeys[id] ??= crypto.getRandomValues(new Uint32Array(4)).join("-");
+  const key = pendingKeys[id];
   try {
-    const header = { "idempotency-key": pendingKeys[id] };
-    const body = await (await post(path, call, signal, header)).json();
+    const body = await post(path, call, { "idempotency-key": key });
     delete pendingKeys[id];
     return body;
   } catch (error) {
-    // Any other refusal says nothing about earlier attempts.
-    if (error.cause?.code === "handlerError") delete pendingKeys[id];
+    // Unlike a handler's error, a refusal says nothing about other attempts.
+    const isRefused = error.outcome === "notAppended" && !retriedKeys.has(key);
+    if (isRefused || error.code === "handlerError") delete pendingKeys[id];
     throw error;
   }
 }
@@ -408,12 +408,18 @@ function nameRequest(path, call) {
   return `balsa ${BASE}${path} ${JSON.stringify(JSON.parse(call))}`;
 }
 
-function showResult(text, className = "") {
-  write($("#result"), text);
-  $("#result").className = className;
+/** Returns a function that shows a result, unless it was cleared again since. */
+function clearResult() {
+  const run = ++latestRun;
+  write($("#result"), "");
+  return (text, className = "") => {
+    if (run !== latestRun) return;
+    write($("#result"), text);
+    $("#result").className = className;
+  };
 }
 
-async function runCall() {
+async function runCall(showResult) {
   const { kind, name } = JSON.parse(callField.value);
   const caller = $("#call input").value || undefined;
   const text = $("#call textarea").value.trim();
@@ -422,17 +428,16 @@ async function runCall() {
     ? JSON.stringify(fields)
     : withTyped(fields, "input", text);
   const path = `${dataPath(place.group)}/call`;
-  showResult("");
   if (kind === "query") {
-    const { result } = await (await post(path, call)).json();
+    const { result } = await post(path, call);
     return showResult(stringify(result, 2) || "undefined");
   }
   const title = `Run ${name}${caller ? ` as ${stringify(caller)}` : ""}`;
   const warning = pendingKeys[nameRequest(path, call)] === undefined
     ? "This command may change data."
     : "This retries your last attempt. If that took effect and its idempotency key has not expired, you get its result, and the command does not run again.";
-  ask(title, warning, async (signal) => {
-    const { result } = await sendCommand(path, call, signal);
+  ask(title, warning, async () => {
+    const { result } = await sendCommand(path, call);
     showResult(stringify(result, 2) || "Done");
     browse(place);
   });
@@ -441,7 +446,8 @@ async function runCall() {
 $("#call").onsubmit = (event) => {
   event.preventDefault();
   if (callField.value === "") return;
-  runCall().catch(({ message }) => showResult(message, "problem"));
+  const show = clearResult();
+  runCall(show).catch((error) => show(describeError(error), "problem"));
 };
 
 $("#filter").onsubmit = (event) => {
@@ -453,5 +459,8 @@ $("#filter").onsubmit = (event) => {
 
 indexField.onchange = () =>
   browse({ group: place.group, table: place.table, index: indexField.value });
-groupField.onchange = () => browse({ group: groupField.value });
+groupField.onchange = () => {
+  clearResult();
+  browse({ group: groupField.value });
+};
 addEventListener("hashchange", showView);

@@ -53,18 +53,12 @@ async function refreshGroups() {
   if (document.hidden || performance.now() < groupsDueAt) return;
   groupsDueAt = Infinity;
   try {
-    const signal = AbortSignal.timeout(4 * SILENT_MS);
-    const response = await fetch(`${BASE}/groups`, {
-      headers: headers(),
-      signal,
-    });
-    const body = await response.json();
-    if (!response.ok) throw new Error(body.error.message);
-    groups = body.groups;
+    ({ groups } = await get("/groups", AbortSignal.timeout(4 * SILENT_MS)));
     write($("#groups-error"), "");
     showGroupTable();
     showGroupChoice();
-  } catch ({ message }) {
+  } catch (error) {
+    const message = describeError(error);
     write($("#groups-error"), `The table is out of date: ${message}`);
   }
   groupsDueAt = performance.now() + Math.max(GROUPS_MS, groups.length);

@@ -7,7 +7,8 @@ const RETRY_MS = 500;
 /** Update interval while the page is hidden. */
 const HIDDEN_MS = 10_000;
 const DAY_MS = 86_400_000;
-const WRONG_TOKEN = "The token is wrong";
+const REFUSED_TOKEN = "The token is wrong: the server refuses it";
+const NO_RESPONSE = "The member does not respond";
 
 const HEALTH = { "Running": "good", "Lost data": "bad", "Down": "bad" };
 const COLOURS = { good: "#18864a", warning: "#f5b400", bad: "#d02030" };
@@ -256,8 +257,7 @@ function showActions(card, member) {
       buttons.appendChild(create("button", label, {
         type: "button",
         ariaLabel: title,
-        onclick: () =>
-          ask(title, text, (signal) => post(toPath(id), toBody(id), signal)),
+        onclick: () => ask(title, text, () => post(toPath(id), toBody(id))),
       }));
     button.hidden = !isFor(member);
   }
@@ -393,26 +393,37 @@ function showLost(reason) {
 
 // Requests.
 
-// Behind a proxy, the content type proves that no other site sent the request.
-const headers = () => ({
-  "content-type": "application/json",
-  ...token !== "" && { authorization: `Bearer ${token}` },
-});
-
-/** Throws the error in a response. Shows the token field if a token is needed. */
-async function check(response) {
-  if (response.ok) return;
-  tokenField.hidden = response.status !== 401 && response.status !== 403;
-  if (response.status === 401 && token !== "") {
-    throw new Error(`${WRONG_TOKEN}: the server refuses it`);
-  }
+/** Throws if the server refuses, with the `status` and the fields of its error. */
+async function request(path, options) {
+  const headers = {
+    // Behind a proxy, the content type proves that no other site sent the request.
+    "content-type": "application/json",
+    ...token !== "" && { authorization: `Bearer ${token}` },
+    ...options?.headers,
+  };
+  const response = await fetch(BASE + path, { ...options, headers });
+  if (response.ok) return response;
+  const { status } = response;
   const { error } = await response.json().catch(() => ({}));
-  const { data, message = `The server responded with ${response.status}` } =
-    error ?? {};
-  throw new Error(
-    data === undefined ? message : `${message}; data: ${JSON.stringify(data)}`,
-    { cause: error },
-  );
+  let message = error?.message ?? `The server responded with ${status}`;
+  if (error?.data !== undefined) message += `; data: ${stringify(error.data)}`;
+  if (status === 401 && token !== "") message = REFUSED_TOKEN;
+  throw Object.assign(new Error(), error, { message, status });
+}
+
+const get = async (path, signal) => (await request(path, { signal })).json();
+
+async function post(path, content, headers) {
+  const body = typeof content === "object" ? JSON.stringify(content) : content;
+  return await (await request(path, { method: "POST", headers, body })).json();
+}
+
+const needsToken = ({ status }) => status === 401 || status === 403;
+
+/** Replaces the browser's own messages, such as "Failed to fetch". */
+function describeError({ message, name }) {
+  if (name === "TypeError") return "The connection has failed";
+  return name === "TimeoutError" ? NO_RESPONSE : message;
 }
 
 /** Returns the typed token. `fetch` would fail on one that no header can carry. */
@@ -422,27 +433,24 @@ function readToken() {
   if (foreign === undefined) return text;
   const code = foreign.codePointAt(0).toString(16).toUpperCase();
   throw new Error(
-    `${WRONG_TOKEN}: it contains "${escapeText(foreign)}" (U+${
+    `The token is wrong: it contains "${escapeText(foreign)}" (U+${
       code.padStart(4, "0")
     }), which no token has`,
   );
 }
 
-async function post(path, content, signal, extraHeaders) {
-  const body = typeof content === "object" ? JSON.stringify(content) : content;
-  const all = { ...headers(), ...extraHeaders };
-  const options = { method: "POST", headers: all, body, signal };
-  const response = await fetch(BASE + path, options);
-  await check(response);
-  return response;
+/** Shows a failure above the page, until the user dismisses it. */
+function showFailure(text) {
+  const notice = $("#failures").appendChild(cloneTemplate("#failure"));
+  write($("span", notice), text);
+  $("button", notice).onclick = () => notice.remove();
 }
 
 /**
  * Opens the dialog, with some fields. `run` is called when the user confirms,
- * with a signal that aborts when the dialog is closed.
+ * and continues if the dialog is closed.
  */
 function ask(title, text, run, fields) {
-  const closing = new AbortController();
   write($("#dialog-title"), title);
   write($("#dialog-text"), text);
   write($("#outcome"), "");
@@ -456,22 +464,28 @@ function ask(title, text, run, fields) {
   $("#confirm").disabled = false;
   form.reset();
   dialog.showModal();
-  // The event of the previous dialog can arrive after this one has opened.
-  dialog.onclose = () => dialog.open || closing.abort();
-  form.onsubmit = async (event) => {
+  const isOpen = () => dialog.open && form.onsubmit === submit;
+  const submit = form.onsubmit = async (event) => {
     event.preventDefault();
     const last = token;
+    const hasToken = !tokenField.hidden;
     $("#confirm").disabled = true;
     write($("#outcome"), "Working… If you close this, the work continues.");
     try {
-      if (!tokenField.hidden) token = readToken();
-      await run(closing.signal);
-      if (!closing.signal.aborted) dialog.close();
-    } catch ({ message }) {
+      if (hasToken) token = readToken();
+      await run();
+      if (isOpen()) dialog.close();
+    } catch (error) {
+      const isTokenInDoubt = error.status ? needsToken(error) : hasToken;
       // The new token may be wrong. Restore the token with which the page shows
       // the cluster.
-      if (!tokenField.hidden) token = last;
-      if (closing.signal.aborted) return;
+      if (hasToken && isTokenInDoubt) token = last;
+      let message = describeError(error);
+      if (error instanceof TypeError && fields !== tokenField) {
+        message += ". The action may have taken effect.";
+      }
+      if (!isOpen()) return showFailure(`${title}: ${message}`);
+      tokenField.hidden = !isTokenInDoubt;
       write($("#outcome"), message);
       $("#confirm").disabled = false;
       // The button lost the focus when it was disabled.
@@ -485,7 +499,7 @@ $("#cancel").onclick = () => dialog.close();
 
 // The cluster chooses ids only for voters.
 form.oninput = form.onreset = ({ type }) => {
-  const isVoter = type === "reset" || $("[name=role]").value === "voter";
+  const isVoter = type === "reset" || $("[name=role]").value === "staging";
   $("[name=id]").required = !isVoter;
   $("[name=id]").placeholder = isVoter ? "automatic" : "";
 };
@@ -493,13 +507,11 @@ form.oninput = form.onreset = ({ type }) => {
 $("#add").onclick = () => {
   const text =
     "A new server usually joins by itself. Use this form for one that was removed before, or that was started with an id.";
-  ask("Add a member", text, (signal) => {
+  ask("Add a member", text, () => {
     const { id, ...member } = Object.fromEntries(new FormData(form));
-    if (id === "" && member.role === "voter") {
-      return post("/members", { admit: member.address }, signal);
-    }
+    if (id === "") return post("/members", { admit: member.address });
     const add = [{ id: Number(id), ...member }];
-    return post("/members", { add, expect: cluster.version }, signal);
+    return post("/members", { add, expect: cluster.version });
   }, newMember);
 };
 
@@ -509,7 +521,7 @@ let entered;
 function askForToken() {
   const text = token === ""
     ? "The page forgets the token when you close or reload it."
-    : `${WRONG_TOKEN}: the server refuses it.`;
+    : `${REFUSED_TOKEN}.`;
   ask("Enter the token", text, () => entered(), tokenField);
 }
 
@@ -525,10 +537,7 @@ function login() {
 
 /** Renders the server's event stream. */
 async function follow(signal, heard) {
-  const options = { headers: headers(), signal };
-  const response = await fetch(`${BASE}/dashboard/stream`, options);
-  if (response.status === 401) return await login();
-  await check(response);
+  const response = await request("/dashboard/stream", { signal });
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let rest = "";
   for (;;) {
@@ -550,7 +559,7 @@ async function follow(signal, heard) {
 async function keepFollowing() {
   for (let hasFailed = false;;) {
     const ending = new AbortController();
-    const end = () => ending.abort(new Error("The member does not respond"));
+    const end = () => ending.abort(new Error(NO_RESPONSE));
     let timer = setTimeout(end, SILENT_MS);
     try {
       await follow(ending.signal, () => {
@@ -559,13 +568,11 @@ async function keepFollowing() {
         hasFailed = false;
       });
     } catch (error) {
-      // The message varies by browser, such as "Failed to fetch".
-      const message = error instanceof TypeError
-        ? "The connection has failed"
-        : error.message;
       // Retry once before raising an alarm: the computer may have been asleep.
-      if (hasFailed || ending.signal.aborted) showLost(message);
-      hasFailed = true;
+      const isLost = hasFailed || ending.signal.aborted;
+      hasFailed = error.status !== 401;
+      if (!hasFailed) await login();
+      else if (isLost) showLost(describeError(error));
     }
     clearTimeout(timer);
     await new Promise((resolve) => {

@@ -318,7 +318,7 @@ it("the Data page shows properties as columns", NEEDS_BROWSER, async () => {
 
 it("the Data page suits the job queue", NEEDS_BROWSER, async () => {
   await using cluster = await startTestCluster(newQueue);
-  const { commands } = cluster.member(1);
+  const { commands, queries } = cluster.member(1);
   const family = "👩‍👩‍👧";
   const bodies = [family.repeat(20), "Send the invoice to Ada. ".repeat(9)];
   for (let at = 0; at < 22; at++) {
@@ -362,7 +362,7 @@ it("the Data page suits the job queue", NEEDS_BROWSER, async () => {
   await focused(`[aria-label="Delete jobs[${job.id}]"]`);
   await click("Delete");
   await confirm(page);
-  await see("No rows");
+  await see("1–20 of 20");
   await focused("#data *");
   await click("Timers");
   await page.getByRole("heading", { name: "Timers" }).waitFor();
@@ -378,4 +378,8 @@ it("the Data page suits the job queue", NEEDS_BROWSER, async () => {
   await page.getByLabel("First values").fill("rea");
   await click("Refresh");
   await see("finds only whole values, in the order [status, id]");
+  const [[id] = []] = (await queries.list({ status: "ready" })).entries;
+  await page.getByLabel("First values").fill(`[ready, ${id}]`);
+  await click("Refresh");
+  await see("1–1 of 1");
 });
