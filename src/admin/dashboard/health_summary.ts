@@ -133,12 +133,7 @@ export function summarizeHealth(
     const title = `${formatList(["Writes fail", ...found])}.`;
     return { health: "bad", title, advice, pages, reasons: observer.reasons };
   }
-  // The configuration does not say whether a learner was meant to become a voter.
-  for (const { id } of members.filter(({ kind }) => kind === "learner")) {
-    advice.push(
-      `Member ${id} is a learner, so it does not vote. If it should, promote it under "Change member ${id}".`,
-    );
-  }
+  advice.push(...listLearners(members));
   const { length } = members;
   return {
     health: found.length + unknown.length === 0 ? "good" : "warning",
@@ -293,6 +288,13 @@ function listProblems(members: readonly MemberHealth[]): string[] {
     const affected = members.filter(({ problems }) => problems.includes(text));
     return `On ${nameMembers(affected.map(({ id }) => id))}: ${text}.`;
   });
+}
+
+/** Lists all learners, because nothing records which were meant to vote. */
+function listLearners(members: readonly MemberHealth[]): string[] {
+  return members.filter(({ kind }) => kind === "learner").map(({ id }) =>
+    `Member ${id} is a learner, so it does not vote. If it should, promote it under "Change member ${id}".`
+  );
 }
 
 /** Reports the groups that have no leader. */

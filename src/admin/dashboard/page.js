@@ -411,6 +411,7 @@ async function request(path, options) {
   throw Object.assign(new Error(), error, { message, status });
 }
 
+// deno-lint-ignore no-unused-vars -- The appended files call it.
 const get = async (path, signal) => (await request(path, { signal })).json();
 
 async function post(path, content, headers) {
