@@ -61,6 +61,7 @@ import {
 export type { AdminServerOptions, MemberOptions };
 export { type ExitCode, exitWithError } from "./exit.ts";
 export { drainable } from "./drainable.ts";
+export { reloadable } from "./reloadable.ts";
 export { shutDownOnSignal, type ShutdownOptions } from "./shutdown.ts";
 export type { RestoreAtStart } from "../recovery/restore/restore_at_start.ts";
 

@@ -306,7 +306,7 @@ function getOwnLocks(): Set<string> {
 
 function heldError(folder: string, { path, pid }: LockFile): RaftError {
   const advice = getOwnLocks().has(basename(path))
-    ? "That is this process, so reuse the running member or stop it first. If a dev server reloads your module, use `await globalThis.member?.stop(); globalThis.member = await startMember(options);` and restart the server once"
+    ? "That is this process. If a dev server reloads your module, start the member with `reloadable` from @balsa/raft/member, and restart the server once. Otherwise, stop the running member first, or give each member its own directory"
     : "It may run in another container or on another server. Stop it, or use another directory";
   return new RaftError(
     "locked",

@@ -102,10 +102,14 @@ export class NamedTargets {
  * Refuses calls while the member replays its log. That can take seconds, and
  * another member could serve them meanwhile.
  */
-export function checkStarted({ host, lifecycle }: ServedMember): void {
+export function checkStarted(member: ServedMember): void {
+  const { core, group, host, lifecycle } = member;
   // A hibernating member starts only when it is called, so failing over would
   // just find another member that is not ready.
   const canHibernate = host.clock.planWakeUp !== undefined;
   if (lifecycle.isReady || lifecycle.stopped !== null || canHibernate) return;
+  // No other member can serve a call before the only voter does.
+  const { voters } = core.conf;
+  if (voters.length === 1 && voters[0] === group.id) return;
   throw new RaftError("noLeader", "The member has not caught up yet");
 }

@@ -211,7 +211,7 @@ describe("A project with development tools", () => {
     runIn(folder, "node", ...jest, "--config", JSON.stringify(config));
   });
 
-  it("reloads a member under Vite with the line that the error names", async () => {
+  it("reloads a member under Vite, also when reloads overlap", async () => {
     runIn(folder, "node", "under_vite.js", await freeAddress());
   });
 });

@@ -99,6 +99,15 @@ describe("A member that has not been ready yet", () => {
     assertEquals(await response, { status: 200, value: 1 });
   });
 
+  test("holds calls if it is the only voter", async (world) => {
+    await world.member.changeMembership({ demote: [2, 3] });
+    await world.member.snapshot();
+    await world.member.commands.add(5);
+    await world.restart();
+    assertEquals(world.members[0]?.status().ready, false);
+    assertEquals(await world.post(ADD), { status: 200, value: 6 });
+  });
+
   for (const role of ["voter", "learner"]) {
     test(`becomes ready as a ${role} of a quiesced group`, async (world) => {
       const other = present(world.members[1]);

@@ -1,6 +1,6 @@
 /** Reloads programs without restarting their process. */
 import { describe, it } from "node:test";
-import { assertEquals, assertStringIncludes } from "@std/assert";
+import { assertEquals } from "@std/assert";
 import { bundle } from "../../../tools/programs.ts";
 import {
   callTutorial,
@@ -12,14 +12,14 @@ import { TestProcess } from "../../support/e2e/process.ts";
 import { commandFor } from "../../support/e2e/runtimes.ts";
 import { freeAddress, freePorts } from "../../support/ports.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
-import { until } from "../../support/waiting.ts";
+import { sleep, until } from "../../support/waiting.ts";
 
 const HOT = commandFor("bun", "--hot", "--no-clear-screen");
 
 /** Returns a program that adds 1 to a counter. */
 function programOf(version: string, address: string, start: string): string {
   return `
-    import { startMember } from "balsa";
+    import { reloadable, startMember } from "balsa";
     let total = 0;
     const options = {
       id: 1,
@@ -45,22 +45,30 @@ function programOf(version: string, address: string, start: string): string {
 }
 
 describe("bun --hot", () => {
-  it("reloads a member with the line that the error and the guide name", async () => {
+  it("reloads a member with the function that the error names", async () => {
     const cwd = temporaryDirectory();
     bundle("-o", `${cwd}/node_modules/balsa/index.js`, "src/member/mod.ts");
     const address = await freeAddress();
-    const naive = "globalThis.member = await startMember(options);";
+    const naive = "const member = await startMember(options);";
     const save = (version: string, start = naive) =>
       Deno.writeTextFile(`${cwd}/main.js`, programOf(version, address, start));
     await save("first");
     await using bun = new TestProcess([...HOT, "main.js"], { cwd });
     await bun.line(/^first 1$/);
     await save("second");
-    const [, advice] = await bun.line(/^second .*`(.+)`/);
-    const guide = await Deno.readTextFile("docs/guides/development.md");
-    assertStringIncludes(guide.replaceAll("\n", " "), `${advice}`);
-    await save("third", advice);
-    await bun.line(/^third 2$/);
+    await bun.line(/^second .*`reloadable`/);
+    await bun.signal("SIGKILL");
+
+    const shared =
+      `const member = await reloadable("counter", () => startMember(options))();`;
+    await save("third", shared);
+    await using again = new TestProcess([...HOT, "main.js"], { cwd });
+    await again.line(/^third 2$/);
+    for (let count = 0; count < 20; count++) {
+      await save(`quick${count}`, shared);
+      await sleep(count);
+    }
+    await again.line(/^quick19 \d+$/);
   });
 
   it("reloads the program in docs/getting-started/service.md, which keeps its data", async () => {
@@ -85,11 +93,11 @@ describe("bun --hot", () => {
         `${cwd}/service.ts`,
         sourceOf(tutorialService("bun")).replace(
           "new Hono()",
-          `$&.get("/version", (c) => c.text(isReady ? "${version}" : ""))`,
+          `$&.get("/version", (c) => c.text("${version}"))`,
         ).replace(
-          "const member =",
-          "await globalThis.member?.stop(); $& globalThis.member =",
-        ),
+          /await (startMember\(.*?\}\))\.catch/s,
+          'await reloadable("links", () => $1)().catch',
+        ).replace("startMember,", "reloadable, $&"),
       );
     const [port, raftPort] = await freePorts(2);
     await Deno.writeTextFile(

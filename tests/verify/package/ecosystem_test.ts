@@ -263,7 +263,7 @@ describe("a member shared by a Next.js page and route", () => {
     );
     const address = await freeAddress();
     for (const file of ["next.config.ts", "instrumentation.ts", "member.ts"]) {
-      const text = tutorialFile(file, "docs/guides/hosts.md");
+      const text = tutorialFile(file, "docs/guides/development.md");
       save(cwd, file, text.replaceAll("127.0.0.1:7001", address));
     }
     save(cwd, "machine.ts", WITH_TASK);
@@ -285,5 +285,10 @@ describe("a member shared by a Next.js page and route", () => {
       save(cwd, "machine.ts", WITH_TASK.replace("taken", code));
       await assertServes(code);
     }
+    for (let count = 0; count < 10; count++) {
+      save(cwd, "machine.ts", WITH_TASK.replace("taken", `quick${count}`));
+      await Promise.all(["/", "/api"].map((path) => request(url + path)));
+    }
+    await assertServes("quick9");
   });
 });

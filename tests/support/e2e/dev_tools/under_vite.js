@@ -1,4 +1,4 @@
-/** Edits a module under Vite's dev server, and follows the advice of the error. */
+/** Edits a module under Vite's dev server, slowly and in bursts. */
 import assert from "node:assert/strict";
 import { EventEmitter, once } from "node:events";
 import { writeFile } from "node:fs/promises";
@@ -11,22 +11,21 @@ const { createServer } = await import(import.meta.resolve("vite"));
 const [address] = process.argv.slice(2);
 const updates = new EventEmitter();
 
-function save(step, start) {
+function save(version, start) {
   return writeFile(
     "member.js",
     `import { defineMachine } from "@balsa/raft";
-    import { startMember } from "@balsa/raft/member";
-    const options = {
+    import { reloadable, startMember } from "@balsa/raft/member";
+    const start = () => startMember({
       id: 1,
       members: ["${address}"],
       directory: "vite-data",
       machine: defineMachine({
         state: { total: 0 },
-        commands: { add: { run: (state) => state.total += ${step} } },
+        commands: { add: { run: (state) => [${version}, ++state.total] } },
       })(),
-    };
-    ${start}
-    export default member;`,
+    });
+    export default await ${start};`,
   );
 }
 
@@ -34,17 +33,15 @@ async function load() {
   return (await vite.ssrLoadModule("/member.js")).default;
 }
 
-async function edit(step, start) {
+function edit(version, start) {
   const signal = AbortSignal.timeout(60_000);
-  await Promise.all([
+  return Promise.all([
     once(updates, "member.js", { signal }),
-    save(step, start),
+    save(version, start),
   ]);
-  return await load();
 }
 
-const naive = "const member = await startMember(options);";
-await save(1, naive);
+await save(1, "start()");
 // Otherwise, the watcher drops an edit that closely follows another.
 const watch = { awaitWriteFinish: { stabilityThreshold: 100 } };
 const vite = await createServer({
@@ -55,16 +52,32 @@ const vite = await createServer({
   server: { middlewareMode: true, watch, ws: false },
 });
 let member = await load();
-assert.equal(await member.commands.add(), 1);
+assert.deepEqual(await member.commands.add(), [1, 1]);
 
-const error = await edit(2, naive).catch((error) => error);
-assert.equal(error.code, "locked");
+await edit(2, "start()");
+await assert.rejects(load(), { code: "locked", message: /`reloadable`/ });
 await member.stop();
 
-const advice = error.message.split("`")[1];
-for (const [step, total] of [[10, 11], [100, 111], [1000, 1111]]) {
-  member = await edit(step, advice);
-  assert.equal(await member.commands.add(), total);
+await edit(3, 'reloadable("counter", start)()');
+assert.deepEqual(await (await load()).commands.add(), [3, 2]);
+
+// Each start waits until Vite has evaluated the last edit, so all reloads overlap.
+const evaluated = globalThis.evaluated = new EventEmitter();
+const slowly = `(evaluated.emit("module"), reloadable("counter", async () => {
+  await evaluated.last;
+  return start();
+})())`;
+evaluated.last = once(evaluated, "last");
+const loads = [];
+for (const version of [4, 5, 6, 7]) {
+  await edit(version, slowly);
+  loads.push(load());
+  await once(evaluated, "module");
+}
+evaluated.emit("last");
+let total = 2;
+for (member of [...await Promise.all(loads), await load()]) {
+  assert.deepEqual(await member.commands.add(), [7, ++total]);
 }
 await member.stop();
 await vite.close();
