@@ -37,6 +37,7 @@ const EXAMPLES: ReadonlyMap<string, Example> = new Map([
   ["simulation", script("simulation")],
   ["sqlite", service("sqlite", "sqlite-data", 7050)],
   ["two_servers_and_a_witness", cluster(serverOrWitness)],
+  ["webhooks", cluster(webhooksMember)],
 ]);
 
 function script(name: string): Example {
@@ -84,6 +85,17 @@ function serverOrWitness(id: number): Program {
     RAFT_SECRET,
   };
   return { command: [...DENO, "server.ts"], cwd, env };
+}
+
+function webhooksMember(id: number): Program {
+  const args = ["127.0.0.1", `${7060 + id}`, `${8060 + id}`];
+  const env = {
+    MEMBERS: IDS.map((id) => `127.0.0.1:${7060 + id}`).join(),
+    RAFT_SECRET,
+    ADMIN_TOKEN: "local-token",
+    LOGIN_SECRET: "only-for-users-on-this-host-012345",
+  };
+  return { command: [...DENO, "examples/webhooks/service.ts", ...args], env };
 }
 
 /** Waits for all programs, so that a cluster outlives a killed member. */

@@ -32,6 +32,16 @@ export interface DrizzleMethods {
  * Returns Drizzle for a database or a transaction. The callback of
  * `transaction` may run more than once.
  *
+ * These are the differences from a driver for a local file:
+ *
+ * - A read may not see a write that you have not awaited.
+ * - Raw `all` and `get` return objects, as with `better-sqlite3`, whereas
+ *   `sqlite-proxy` returns arrays. In a `batch`, raw `all` still returns arrays,
+ *   and raw `get` returns the first column.
+ * - `run` returns `changes` and `lastInsertRowid`, although its type only
+ *   declares `rows`.
+ * - `UPDATE` and `DELETE` accept `LIMIT` only if the runtime's SQLite does.
+ *
  * @example
  * ```ts
  * import { connectDrizzle, type Database } from "@balsa/raft/sqlite";

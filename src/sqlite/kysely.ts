@@ -22,6 +22,21 @@ const SAVEPOINT = /^(savepoint|release|rollback to) (".*")$/s;
 /**
  * Returns a Kysely dialect for a database or a transaction. Its transactions
  * are not retried, and `destroy()` leaves the database open.
+ * `setAccessMode("read only")` starts a read-only transaction.
+ *
+ * `Migrator` is safe on all members at once. Unless the dialect belongs to a
+ * transaction, it is not retried, and refuses migrations that need foreign keys
+ * off.
+ *
+ * These are the differences from a driver for a local file:
+ *
+ * - `insertId` is undefined after an ignored insert, instead of an earlier
+ *   row's id.
+ * - Blobs are `Uint8Array` rather than `Buffer`.
+ * - Migrations run in a transaction. Set `disableTransactions` if yours open
+ *   their own.
+ * - `stream()` loads all rows at once.
+ * - `UPDATE` and `DELETE` accept `LIMIT` only if the runtime's SQLite does.
  *
  * @example
  * ```ts

@@ -43,6 +43,9 @@ export interface DatabaseOptions extends
   /**
    * Paths of loadable extensions, such as sqlite-vec, for every connection. List
    * the same ones on all members. Deno needs `--allow-ffi`.
+   *
+   * For sqlite-vec, pass `[getLoadablePath()]` from its npm package. SQL itself
+   * cannot load an extension.
    */
   readonly extensions?: readonly string[] | undefined;
   /**
@@ -51,6 +54,24 @@ export interface DatabaseOptions extends
    * {@linkcode SqlFunctions} of each new connection, in a worker thread. They
    * need not be deterministic, but a write outside a transaction may use those
    * of the leader.
+   *
+   * An index needs a function with the option `{ deterministic: true }`. Each
+   * thread imports the module for itself, and shares no variable with your
+   * program. Deno needs `--allow-read` for it. Put it beside a bundle, give it to
+   * `bun build --compile` as a second entry point, or use a
+   * `data:text/javascript,` URL.
+   *
+   * @example The module
+   * ```ts
+   * import type { SqlFunctions } from "@balsa/raft/sqlite";
+   *
+   * export default function (sql: SqlFunctions): void {
+   *   sql.function(
+   *     "slug",
+   *     (text) => String(text).toLowerCase().replaceAll(" ", "-"),
+   *   );
+   * }
+   * ```
    */
   readonly setup?: URL | undefined;
 }
@@ -62,6 +83,11 @@ export interface ExecOptions extends WaitOptions {
   /**
    * If `false`, foreign keys do not cascade, and are checked only before the
    * commit. Rebuilding a table with `retry: false` needs this.
+   *
+   * The check fails if the call adds an orphan row, or gives an old one another
+   * missing key. Before `PRAGMA foreign_keys = OFF` and after `= ON`, the call
+   * cannot write to a table that rows refer to with an `ON DELETE` or `ON UPDATE`
+   * action.
    *
    * @default {true, unless the SQL switches them off or drops a table that rows refer to}
    */
@@ -197,6 +223,22 @@ export interface Database extends Transaction, AsyncDisposable {
    * Drizzle's migrations are tracked by timestamp in `__drizzle_migrations`, so
    * an imported database continues where it left off.
    *
+   * Comments, spacing, line endings and a byte order mark do not count as edits
+   * of a script. A script may use savepoints, `VACUUM` and `PRAGMA foreign_keys`.
+   * PRAGMAs that only tune the file or the connection, such as `journal_mode`, are
+   * skipped. `DROP TABLE` never cascades, and a script cannot `ROLLBACK` past the
+   * drop of a table that rows refer to.
+   *
+   * A script that leaves temporary objects behind, or foreign keys off, is applied
+   * together with the next new one. If a script leaves new orphan rows or an
+   * unusable table or view, it is applied together with the later scripts that
+   * repair the damage, or not at all.
+   *
+   * An orphan is old if the same row had the same missing value in the same
+   * foreign key, so changing its primary key makes it new. If a script rebuilds a
+   * table that has no primary key, or renames that key, the check only counts the
+   * orphans for each foreign key and value.
+   *
    * @throws {RangeError} If a plain script differs from the one that was applied.
    * @throws {SqlError} If a script fails, or if the last one leaves new orphan
    * rows or an unusable table or view.
@@ -208,6 +250,7 @@ export interface Database extends Transaction, AsyncDisposable {
   /**
    * Rebuilds the database without its free pages, which pauses all writes and
    * sends most of the file through the log. The default timeout is 10 minutes.
+   * It keeps all rowids. On Deno, it requires `-A`.
    */
   vacuum(options?: WaitOptions): Promise<void>;
   /** Waits up to a second for pending writes, and stops the member. */

@@ -48,7 +48,7 @@ const SECTIONS: readonly Section[] = [{
   text: "Build a service",
   folder: GUIDES,
   order:
-    "machines indexes tasks reads-and-writes upgrades clients tenants development testing leader-jobs",
+    "machines indexes tasks reads-and-writes upgrades clients live-queries development testing leader-jobs",
   isOpen: true,
 }, {
   text: "Other state machines",
@@ -71,12 +71,13 @@ const SECTIONS: readonly Section[] = [{
   text: "Reference",
   folder: /^docs\/reference\//,
   order:
-    "entry-points machines options limits errors cli admin-api metrics compatibility older-versions",
+    "entry-points machines options limits errors rpc sqlite cli admin-api metrics compatibility older-versions",
   extra: [API],
 }, {
   text: "Examples",
   folder: /^examples\//,
-  order: "README job_queue kv sqlite durable_objects two_servers_and_a_witness",
+  order:
+    "README job_queue webhooks kv sqlite durable_objects two_servers_and_a_witness",
 }, {
   text: "Internals",
   folder: /^(?:docs\/internals|docs\/playground|bench|tests)\//,

@@ -5,36 +5,56 @@
  * sockets have `checkAddress`. See `docs/guides/transports.md`.
  *
  * @example A transport over Unix sockets
+ * Give each host its own path. A host locks its data directory before it listens,
+ * but two hosts with different directories that start at the same moment could
+ * both replace a stale socket file.
+ *
  * ```ts
  * import { once } from "node:events";
  * import { lstatSync, rmSync } from "node:fs";
  * import { connect, createServer } from "node:net";
- * import { streamToChannel, createTransport } from "@balsa/raft/transports/link";
+ * import {
+ *   createTransport,
+ *   DialError,
+ *   type SocketFactory,
+ *   streamToChannel,
+ * } from "@balsa/raft/transports/link";
  *
- * const secret = crypto.randomUUID(); // the same on all hosts
- * const transport = createTransport({
+ * // A killed process leaves its socket file behind, which blocks `listen`.
+ * async function removeStaleSocket(path: string): Promise<void> {
+ *   if (!lstatSync(path, { throwIfNoEntry: false })?.isSocket()) return;
+ *   const probe = connect({ path });
+ *   await once(probe, "connect").catch(({ code }) => {
+ *     if (code === "ECONNREFUSED") rmSync(path, { force: true });
+ *   });
+ *   probe.destroy();
+ * }
+ *
+ * export const unixSockets: SocketFactory = {
  *   checkAddress(path) {
  *     if (!path.startsWith("/")) throw new RangeError(`${path} is not absolute`);
  *   },
  *   async dial(path, signal) {
  *     const socket = connect({ path, signal });
- *     await once(socket, "connect");
+ *     await once(socket, "connect").catch(({ code, message }) => {
+ *       // Reporting that nothing listens speeds up failover.
+ *       const refused = code === "ENOENT" || code === "ECONNREFUSED";
+ *       throw new DialError(message, { refused });
+ *     });
  *     return streamToChannel(socket, path);
  *   },
  *   async listen(path, { accept }) {
- *     // A killed process leaves its socket file behind. Remove it if nobody listens.
- *     if (lstatSync(path, { throwIfNoEntry: false })?.isSocket()) {
- *       const probe = connect({ path });
- *       await once(probe, "connect").catch(({ code }) => {
- *         if (code === "ECONNREFUSED") rmSync(path, { force: true });
- *       });
- *       probe.destroy();
- *     }
- *     const server = createServer((peer) => accept(streamToChannel(peer, path)));
+ *     await removeStaleSocket(path);
+ *     const server = createServer((socket) =>
+ *       accept(streamToChannel(socket, "local"))
+ *     );
  *     await once(server.listen({ path, exclusive: true }), "listening");
  *     return { close: async () => void await once(server.close(), "close") };
  *   },
- * }, { secret });
+ * };
+ *
+ * const secret = crypto.randomUUID(); // the same on all hosts
+ * const transport = createTransport(unixSockets, { secret });
  * ```
  *
  * @module

@@ -46,6 +46,16 @@ export interface LinkOptions {
    * `tls`), so a Durable Object can hibernate. Only groups with `quiesceTicks`
    * become idle. Each host closes only its outbound connections, so set this on
    * all hosts. By default, one connection to each peer stays open.
+   *
+   * Running tasks and leader jobs keep the connections between voters open, so
+   * that they can fail over, but leader jobs on a `WorkerHost` do not. A live
+   * query keeps its group awake, unless the group has a witness. After a peer has
+   * joined or restarted, a host with several groups stays awake for ten minutes,
+   * unless `tuning.spreadLeaders` is `false`.
+   *
+   * While a connection is closed, `status()` may miss that the peer has failed.
+   * `explain()` and `/readyz` reconnect to the voters, so the failure shows up
+   * when you check again.
    */
   readonly idleMs?: number | undefined;
   /**

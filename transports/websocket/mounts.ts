@@ -45,6 +45,24 @@ export interface HonoEvents {
 /**
  * Returns the option `websocket` of `Bun.serve`. To pass
  * {@linkcode AcceptOptions}, use them as `data` of `server.upgrade`.
+ *
+ * @example
+ * ```js
+ * import {
+ *   bunHandler,
+ *   WebSocketTransport,
+ * } from "@balsa/raft/transports/websocket";
+ *
+ * const transport = new WebSocketTransport({ secret: crypto.randomUUID() });
+ * const options = {
+ *   fetch: (request, server) =>
+ *     transport.isAuthorized(request.url) && server.upgrade(request)
+ *       ? undefined
+ *       : new Response(null, { status: 403 }),
+ *   websocket: bunHandler(transport),
+ * };
+ * // Bun.serve(options);
+ * ```
  */
 export function bunHandler(transport: WebSocketTransport): BunHandler {
   const adapters = new WeakMap<ServerSocket, Adapter>();

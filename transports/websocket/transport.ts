@@ -28,7 +28,13 @@ import { authorizedAddress, withToken } from "./token.ts";
  * Options of a {@linkcode WebSocketTransport}. It needs `secret` or `insecure`.
  */
 export interface WebSocketTransportOptions extends Omit<LinkOptions, "listen"> {
-  /** Opens a socket to a peer. Default: the global `WebSocket`. */
+  /**
+   * Opens a socket to a peer. Default: the global `WebSocket`.
+   *
+   * Deno's `WebSocket` cannot disable Nagle's algorithm, which can delay a
+   * message by one round trip. To avoid this, use the `ws` package here, but only
+   * for `ws://`: on Deno, `ws` checks a server's name less strictly.
+   */
   readonly connect?: ConnectWebSocket | undefined;
   /**
    * Accepts peers without `secret`. Anyone who can reach the URL can then change
@@ -76,8 +82,28 @@ const OPTIONS = z.strictObject(
  * authenticates them and encrypts their traffic. On a trusted network, you can
  * set `insecure` instead.
  *
- * See `docs/guides/transports.md`, which also covers Hono, `Deno.serve` and
+ * On Deno, an unresponsive peer can keep the process alive after `stop()`.
+ * `shutDownOnSignal` exits regardless.
+ *
+ * See `docs/guides/transports.md`, `honoHandler` for Hono, and `bunHandler` for
  * `Bun.serve`.
+ *
+ * @example Accept other members with `Deno.serve`
+ * ```ts
+ * import { WebSocketTransport } from "@balsa/raft/transports/websocket";
+ *
+ * const transport = new WebSocketTransport({ secret: crypto.randomUUID() });
+ *
+ * function handle(request: Request): Response {
+ *   if (!transport.isAuthorized(request.url)) {
+ *     return new Response(null, { status: 403 });
+ *   }
+ *   const { socket, response } = Deno.upgradeWebSocket(request);
+ *   transport.accept(socket);
+ *   return response;
+ * }
+ * // Deno.serve(handle);
+ * ```
  *
  * @example Accept other members with the package `ws`
  * ```js

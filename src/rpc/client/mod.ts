@@ -83,7 +83,12 @@ const OPTIONS = z.strictObject({
  * A failure in your own environment, such as a missing permission or a `headers`
  * function that throws, is not a `RaftError` and is not retried.
  *
- * See `docs/guides/clients.md`.
+ * The platform must have `fetch` with streaming responses, `Request`,
+ * `AbortSignal`, `TextEncoder`, `TextDecoder`, `String.prototype.isWellFormed`,
+ * the hex and Base64 methods of `Uint8Array`, and `crypto.getRandomValues`. Deno
+ * needs `--allow-net`.
+ *
+ * See `docs/guides/clients.md` and `docs/reference/rpc.md`.
  *
  * @typeParam NewMachine The type of the function that `defineMachine` returns,
  * which you must specify. Use `import type` to keep the handlers out of your

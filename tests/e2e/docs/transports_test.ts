@@ -1,4 +1,4 @@
-/** Runs the programs in docs/guides/transports.md on each runtime. */
+/** Runs the programs in docs/guides/transports.md and the link layer's example on each runtime. */
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import { connect } from "node:http2";
@@ -10,6 +10,7 @@ import {
   assertRejects,
   assertStringIncludes,
 } from "@std/assert";
+import { readModuleDoc } from "../../../tools/module_doc.ts";
 import { bundle } from "../../../tools/programs.ts";
 import { tutorialFile, variantFor } from "../../support/e2e/docs/tutorial.ts";
 import { TestProcess } from "../../support/e2e/process.ts";
@@ -27,6 +28,22 @@ const PROGRAMS = {
   bun: replaceServer(variantFor("bun", PAGE)),
   node: replaceServer(variantFor("node", PAGE)),
 };
+
+const UNIX_SOCKETS = present(
+  /^```ts\n(.*?)^```/ms.exec(readModuleDoc("transports/link/mod.ts"))?.[1],
+);
+const RUN_CASES = `
+import { transportCases } from "@balsa/raft/testing";
+import { createTransport } from "@balsa/raft/transports/link";
+import { unixSockets } from "./unix_sockets.ts";
+
+const secret = crypto.randomUUID();
+const tuning = { dialTimeoutMs: 5_000 }; // for busy computers
+const cases = transportCases({
+  create: (setup) => createTransport(unixSockets, { ...setup, secret, tuning }),
+  freeAddress: async () => "/tmp/" + crypto.randomUUID() + ".sock",
+});
+for (const { run } of cases) await run();`;
 
 /** Bundles `main.ts` as `main.mjs`, because Bun and Node ignore the import map. */
 function build(files: Readonly<Record<string, string>>): string {
@@ -110,8 +127,8 @@ describe("the transport over Unix sockets", () => {
   for (const runtime of RUNTIMES) {
     it(`passes all transport cases on ${runtime}`, async () => {
       const cwd = build({
-        "unix_sockets.ts": tutorialFile("unix_sockets.ts", PAGE),
-        "main.ts": tutorialFile("unix_sockets_test.ts", PAGE),
+        "unix_sockets.ts": UNIX_SOCKETS,
+        "main.ts": RUN_CASES,
       });
       await using test = new TestProcess(commandFor(runtime, "main.mjs"), {
         cwd,
@@ -122,7 +139,7 @@ describe("the transport over Unix sockets", () => {
 
     it(`takes over a socket only after its listener is killed on ${runtime}`, async () => {
       const cwd = build({
-        "unix_sockets.ts": tutorialFile("unix_sockets.ts", PAGE),
+        "unix_sockets.ts": UNIX_SOCKETS,
         "main.ts": `
           import process from "node:process";
           import { unixSockets } from "./unix_sockets.ts";

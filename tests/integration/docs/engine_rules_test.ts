@@ -17,15 +17,16 @@ const RULES: Readonly<Record<string, readonly string[]>> = {
 };
 
 describe("the rules of OrderedKv", () => {
-  for (const path of ["storage/kv/ordered_kv.ts", "docs/guides/storage.md"]) {
-    it(`cover every engine case in ${path}`, () => {
-      const text = readFileSync(path, "utf8").replace(/[\s*]+/g, " ");
-      const missing = Object.keys(ENGINE_CASES).flatMap((name) => {
-        const rule = Object.entries(RULES)
-          .find(([start]) => name.startsWith(start));
-        return rule?.[1].filter((phrase) => !text.includes(phrase)) ?? [name];
-      });
-      assertEquals(missing, []);
+  it("cover every engine case", () => {
+    const text = readFileSync("storage/kv/ordered_kv.ts", "utf8").replace(
+      /[\s*]+/g,
+      " ",
+    );
+    const missing = Object.keys(ENGINE_CASES).flatMap((name) => {
+      const rule = Object.entries(RULES)
+        .find(([start]) => name.startsWith(start));
+      return rule?.[1].filter((phrase) => !text.includes(phrase)) ?? [name];
     });
-  }
+    assertEquals(missing, []);
+  });
 });

@@ -193,9 +193,9 @@ describe("A call", () => {
   });
 });
 
-describe("The guide's rate limiter", () => {
+describe("The manual's rate limiter", () => {
   function loadLimiter() {
-    const code = tutorialFile("limit.ts", "docs/guides/clients.md")
+    const code = tutorialFile("limit.ts", "docs/reference/rpc.md")
       .replace(/^import .*$/gm, "").replace(
         /: string|: RpcCall|<.*>|export/g,
         "",

@@ -80,7 +80,7 @@ const QUOTES_DATA = /^Cannot (?:encode|select)/;
 
 /**
  * Returns what a client may see instead of the member's observation. Each case is
- * in the table of differences in `docs/guides/clients.md`.
+ * among the differences in `docs/reference/rpc.md`.
  */
 function excuse({ client, label, member }: Comparison): Observation {
   const { code, message = "", name } = member;

@@ -2,15 +2,12 @@ import { describe, it } from "node:test";
 import { startTestCluster } from "@balsa/raft/testing";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { assertCode } from "../../../support/machines/define/support.ts";
-import {
-  type NewWebhooks,
-  newWebhooks,
-  work,
-} from "../../../support/machines/tenants_guide.ts";
+import { newWebhooks } from "../../../../examples/webhooks/machine.ts";
+import { work } from "../../../../examples/webhooks/work.ts";
 
-describe("the machine of the tenants guide", () => {
+describe("the machine of examples/webhooks", () => {
   it("sends all the small webhooks that fill its store, which makes room", async () => {
-    await using cluster = await startTestCluster<NewWebhooks>(newWebhooks, {
+    await using cluster = await startTestCluster(newWebhooks, {
       limits: { maxStateBytes: 50_000 },
     });
     const { commands, queries } = cluster.member(1);

@@ -1,6 +1,7 @@
-/** The service of the tenants guide, with receivers that reject some webhooks. */
+/** The service in examples/webhooks, with receivers that reject some webhooks. */
 import * as fc from "fast-check";
-import { type NewWebhooks, newWebhooks, work } from "../tenants_guide.ts";
+import { newWebhooks } from "../../../../examples/webhooks/machine.ts";
+import { work } from "../../../../examples/webhooks/work.ts";
 import { Deployment } from "./deployment.ts";
 import type { Journal } from "./journal.ts";
 import { type Action, actionsOn, Service, TENANT, TENANTS } from "./service.ts";
@@ -18,7 +19,7 @@ interface Delivery {
 }
 
 export class Webhooks extends Service {
-  readonly site: Deployment<NewWebhooks>;
+  readonly site: Deployment<typeof newWebhooks>;
   model = {
     deliveries: new Map<number, Delivery>(),
     /** The newest delivery that each tenant has received. */
@@ -28,7 +29,7 @@ export class Webhooks extends Service {
 
   constructor(journal: Journal) {
     super();
-    this.site = new Deployment<NewWebhooks>(journal, {
+    this.site = new Deployment<typeof newWebhooks>(journal, {
       expose: () => ["setTenant", "setUser", "logIn", "publish", "deliveries"],
       work: (member) =>
         work(member, {

@@ -1,8 +1,8 @@
-/** Follows the guide to a service for many tenants with three processes. */
+/** Follows the README of examples/webhooks with three processes, and shows the hook of the guide to live queries. */
 import { readFileSync, writeFileSync } from "node:fs";
 import { after, before, describe, it } from "node:test";
 import { assertEquals, assertMatch } from "@std/assert";
-import { bundle, bundleOf, run } from "../../../tools/programs.ts";
+import { bundle, bundleOf } from "../../../tools/programs.ts";
 import { freePorts } from "../../support/ports.ts";
 import { present } from "../../support/present.ts";
 import { until } from "../../support/waiting.ts";
@@ -10,13 +10,11 @@ import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { NEEDS_BROWSER, useBrowser } from "../../support/e2e/browser.ts";
 import { TestProcess } from "../../support/e2e/process.ts";
 import { commandFor } from "../../support/e2e/runtimes.ts";
-import {
-  tutorialFile,
-  tutorialSettings,
-} from "../../support/e2e/docs/tutorial.ts";
+import { tutorialFile } from "../../support/e2e/docs/tutorial.ts";
 
-const PAGE = "docs/guides/tenants.md";
-const FILES = ["machine", "work", "service", "use_live", "client"];
+const PAGE = "examples/webhooks/README.md";
+const GUIDE = "docs/guides/live-queries.md";
+const SERVICE = Deno.realPathSync("examples/webhooks/service.ts");
 /** With this configuration, the program imports the library's sources. */
 const CONFIG = Deno.realPathSync("deno.json");
 const BALSA = commandFor("deno", bundleOf("src/cli/main.ts")).join(" ");
@@ -46,16 +44,16 @@ describe(`the program in ${PAGE}`, () => {
   const url = (id: number) => `http://127.0.0.1:${ports[id - 1]}`;
   const token = () => present(mails[0]?.split("#")[1]);
 
-  /** Moves the guide's addresses to this test's ports. */
+  /** Moves the documented addresses to this test's ports. */
   function localize(text: string): string {
     const { port } = receiver.addr;
     return text
-      .replace(/\b800([123])\b/g, (_, id) => `${ports[id - 1]}`)
-      .replace(/\b700([123])\b/g, (_, id) => `${ports[id - 1 + 3]}`)
+      .replace(/\b806([123])\b/g, (_, id) => `${ports[id - 1]}`)
+      .replace(/\b706([123])\b/g, (_, id) => `${ports[id - 1 + 3]}`)
       .replace("https://hooks.example/rpc", `${url(1)}/rpc`)
       .replace(/https:\/\/(\w+)\.example\/hook/g, `http://127.0.0.1:${port}/$1`)
       .replace('"react"', '"hono/jsx/dom"')
-      .replaceAll("npx balsa", BALSA);
+      .replaceAll("deno task balsa", BALSA);
   }
 
   async function shell(script: string, env = {}): Promise<string> {
@@ -74,12 +72,10 @@ describe(`the program in ${PAGE}`, () => {
     return out;
   }
 
-  /** Runs the guide's shell commands that contain `text`. */
+  /** Runs the README's shell commands that contain `text`. */
   function follow(text: string, env = {}): Promise<string> {
     const lines = readFileSync(PAGE, "utf8").split("\n")
-      .filter((line) =>
-        /^(npx|curl|printf) /.test(line) && line.includes(text)
-      );
+      .filter((line) => /^(deno|curl) /.test(line) && line.includes(text));
     present(lines[0]);
     return shell(lines.join("\n"), env);
   }
@@ -93,24 +89,22 @@ describe(`the program in ${PAGE}`, () => {
     });
     const save = (name: string, text: string) =>
       writeFileSync(`${directory}/${name}`, localize(text));
-    for (const name of FILES) {
-      save(`${name}.ts`, tutorialFile(`${name}.ts`, PAGE));
+    for (const name of ["use_live", "client"]) {
+      save(`${name}.ts`, tutorialFile(`${name}.ts`, GUIDE));
     }
     save("view.js", VIEW);
-    save(".env", tutorialSettings());
-    await follow("LOGIN_SECRET");
-    run(Deno.execPath(), [
-      "check",
-      "-q",
-      "-c",
-      CONFIG,
-      `${directory}/service.ts`,
-    ]);
+    const env = {
+      MEMBERS: localize("127.0.0.1:7061,127.0.0.1:7062,127.0.0.1:7063"),
+      RAFT_SECRET: crypto.randomUUID(),
+      ADMIN_TOKEN: "local-token",
+      LOGIN_SECRET: crypto.randomUUID(),
+    };
     for (const id of [1, 2, 3]) {
       const member = new TestProcess([
-        ...commandFor("deno", "--config", CONFIG, "--env-file=.env"),
-        ...localize(`service.ts 127.0.0.1 700${id} 800${id}`).split(" "),
-      ], { cwd: directory });
+        ...commandFor("deno", "--config", CONFIG),
+        SERVICE,
+        ...localize(`127.0.0.1 706${id} 806${id}`).split(" "),
+      ], { cwd: directory, env });
       member.onLine("out", (line) => mails.push(line));
       members.push(member);
     }
@@ -163,14 +157,14 @@ describe(`the program in ${PAGE}`, () => {
         page.getByText(text, { exact: true }).waitFor();
       await see("order 17 is paid");
 
-      await shell(`npx balsa call publish '"secret"' --caller bolt/bo
-      npx balsa call publish '"order 18"' --caller acme/ada`);
+      await shell(`deno task balsa call publish '"secret"' --caller bolt/bo
+      deno task balsa call publish '"order 18"' --caller acme/ada`);
       await see("order 18,order 17 is paid");
 
       const key = `'["acme","ada"]'`;
-      const row = await shell(`npx balsa data users --key ${key}`);
+      const row = await shell(`deno task balsa data users --key ${key}`);
       const etag = present(/--expect=(\S+)/.exec(row)?.[1]);
-      await shell(`npx balsa row delete users ${key} --expect ${etag}`);
+      await shell(`deno task balsa row delete users ${key} --expect ${etag}`);
       await see("unknownUser");
       await page.close();
     },
