@@ -1,7 +1,7 @@
 /**
  * Checks the invariants of one member. Every Ready asserts the cheap ones, so a
- * broken state is neither written nor sent. Tests and the simulator check all
- * of them.
+ * broken state is neither written nor sent. Tests and our own simulated runs
+ * check all of them.
  *
  * @module
  */

@@ -374,7 +374,7 @@ export async function runWorkload(
 }
 
 /** Only drawn options can be overridden, so this also refuses the internal ones. */
-function drawPublicOptions(seed: number): SimOptions {
+export function drawPublicOptions(seed: number): SimOptions {
   const options = drawOptions(seed);
   const { durableMachine: _durable, realParts: _real, ...host } = options.host;
   const { byApi: _byApi, ...protocol } = options.protocol;

@@ -1,5 +1,5 @@
 /**
- * A reference model of membership changes and quorum intersection, written
+ * A reference model of membership changes and quorums, written
  * independently of the core.
  *
  * @module
@@ -107,29 +107,6 @@ export function isMajority(
   let count = 0;
   for (const id of ids) if (has(id)) count++;
   return 2 * count > ids.length;
-}
-
-/**
- * Returns true if every quorum of `left` shares a voter with every quorum of
- * `right`. Tries all sets of voters.
- */
-export function quorumsOverlap(left: ConfRoles, right: ConfRoles): boolean {
-  const ids = [
-    ...new Set([
-      ...left.voters,
-      ...left.votersOutgoing,
-      ...right.voters,
-      ...right.votersOutgoing,
-    ]),
-  ];
-  const position = new Map(ids.map((id, i) => [id, i]));
-  for (let set = 0; set < 2 ** ids.length; set++) {
-    const isIn = (id: MemberId) => ((set >> (position.get(id) ?? 0)) & 1) === 1;
-    if (isQuorum(left, isIn) && isQuorum(right, (id) => !isIn(id))) {
-      return false;
-    }
-  }
-  return true;
 }
 
 export function votesIn(conf: ConfRoles, id: MemberId): boolean {

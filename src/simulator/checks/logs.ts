@@ -8,7 +8,6 @@ import { digestValue } from "../../codec/value_hash.ts";
 import type {
   ConfChange,
   Entry,
-  EntryId,
   LogIndex,
   MemberId,
   Term,
@@ -16,7 +15,6 @@ import type {
 import { hashBytes, mix32 } from "../base/trace_hash.ts";
 import { type ConfRoles, rolesAfter } from "./conf_model.ts";
 import { decodeEntry } from "../../rsm/command_codec.ts";
-import { fail } from "../base/violation.ts";
 import { finish } from "../../codec/hash.ts";
 
 /**
@@ -258,91 +256,4 @@ export class CommittedLog extends LogPrefix {
     if (last?.term === term) last.through = through;
     else this.#stretches.push({ term, through });
   }
-}
-
-/**
- * Checks Log Matching: entries with the same index and term have the same
- * prefix.
- */
-export class EntryRegister {
-  /** Prefix digests with and without each entry, keyed by index and term. */
-  readonly #prefixes = new Map<string, { digest: number; previous: number }>();
-
-  /**
-   * Records the digests for an entry. Returns false if the entry was already
-   * recorded with another digest.
-   */
-  note({ index, term }: EntryId, digest: number, previous: number): boolean {
-    const known = this.#prefixes.get(`${index}/${term}`);
-    if (known !== undefined) return known.digest === digest;
-    this.#prefixes.set(`${index}/${term}`, { digest, previous });
-    return true;
-  }
-
-  /** See {@linkcode CommonLog}. */
-  omittedDigest({ index, term }: Entry, previous: number): number {
-    const known = this.#prefixes.get(`${index}/${term}`);
-    if (known?.previous === previous) return known.digest;
-    return fail(
-      "logMatching",
-      `A witness stores (index ${index}, term ${term}), but no other member has this entry after the same earlier entries`,
-    );
-  }
-}
-
-/** Records votes: a voter may vote for one candidate in each term. */
-export class VoteRegister {
-  /** Votes of voters that lost their disk: term, voter and candidate. */
-  readonly #lost = new Set<string>();
-  readonly #votes = new Map<Term, (MemberId | undefined)[]>();
-
-  /**
-   * Records a vote. Returns the candidate that the voter chose earlier in the
-   * same term, if there is one.
-   */
-  note(term: Term, voter: MemberId, candidate: MemberId): MemberId | undefined {
-    const votes = this.#votes.getOrInsert(term, []);
-    const before = votes[voter];
-    votes[voter] = candidate;
-    return before;
-  }
-
-  /**
-   * Called when the disk of a voter was replaced. The voter may then vote again
-   * in the same term. Its earlier votes may still be in flight, so
-   * `hasVotedFor` still returns true for them.
-   */
-  forget(voter: MemberId): void {
-    for (const [term, votes] of this.#votes) {
-      this.#lost.add(`${term} ${voter} ${votes[voter]}`);
-      votes[voter] = undefined;
-    }
-  }
-
-  hasVotedFor(term: Term, voter: MemberId, candidate: MemberId): boolean {
-    return this.#votes.get(term)?.[voter] === candidate ||
-      this.#lost.has(`${term} ${voter} ${candidate}`);
-  }
-}
-
-/** The log of a leader at its election. */
-export interface LeaderLog {
-  readonly id: MemberId;
-  readonly generation: number;
-  /** Terms of the entries that earlier leaders appended, from index 1 on. */
-  readonly inherited: readonly Term[];
-  /** Last index of the leader's log so far. */
-  lastIndex: LogIndex;
-}
-
-/**
- * Looks up an entry's term in the log of `term`'s leader; 0 if it is absent.
- */
-export function leaderLogTermAt(
-  reign: LeaderLog,
-  term: Term,
-  index: LogIndex,
-): Term {
-  if (index > reign.lastIndex || index < 1) return 0;
-  return reign.inherited[index - 1] ?? term;
 }

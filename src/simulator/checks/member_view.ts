@@ -5,8 +5,13 @@
  */
 import type { RawNode } from "../../core/raw_node.ts";
 import type { HardState, LogIndex, MemberId } from "../../core/types.ts";
+import type { DefinedGroup } from "../../host/raft_group.ts";
 import type { MarkCounter } from "../base/marks.ts";
+import type { TrackedQuery } from "./copied_queries.ts";
 import type { LogMirror } from "./logs.ts";
+
+/** The public API of a group, as clients use it. */
+export type GroupHandle = DefinedGroup<unknown, unknown, TrackedQuery, unknown>;
 
 export interface DiskView {
   /** The log that survives a crash. */

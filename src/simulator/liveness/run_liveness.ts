@@ -58,7 +58,6 @@ export async function runLiveness(
   await awaitCalls(world);
   for (const check of world.finalChecks) await check();
   await awaitDefinedMachines(world);
-  for (const { changes } of groups) changes.check();
   await until(world, () => !world.readers.some((reader) => reader.isDelayed), {
     describe: () => "a reader of the change feed never gets its turn",
   });

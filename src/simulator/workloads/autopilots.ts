@@ -16,7 +16,7 @@ import {
 import type { Clock } from "../../util/clock.ts";
 import { Violation } from "../base/violation.ts";
 import { rolesAfter } from "../checks/conf_model.ts";
-import type { GroupHandle } from "../checks/member_checks.ts";
+import type { GroupHandle } from "../checks/member_view.ts";
 import type { SimGroup } from "../world/group.ts";
 import type { SimMember } from "../world/member.ts";
 

@@ -18,7 +18,7 @@ import { fail } from "../base/violation.ts";
 import type { HistoryEntry, Operation, Outcome } from "../base/workload.ts";
 import type { Applied, CommandChecks } from "../checks/command_checks.ts";
 import type { TrackedQuery } from "../checks/copied_queries.ts";
-import type { GroupHandle } from "../checks/member_checks.ts";
+import type { GroupHandle } from "../checks/member_view.ts";
 import type { SimGroup } from "../world/group.ts";
 import { machineError } from "../world/machine.ts";
 import type { SimMember } from "../world/member.ts";

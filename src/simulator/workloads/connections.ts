@@ -7,7 +7,7 @@ import { isRaftError } from "../../contracts/errors.ts";
 import type { MemberId } from "../../core/types.ts";
 import type { SimRandom } from "../base/prng.ts";
 import { expectSettled } from "../checks/call_deadlines.ts";
-import type { GroupHandle } from "../checks/member_checks.ts";
+import type { GroupHandle } from "../checks/member_view.ts";
 import type { SimGroup } from "../world/group.ts";
 import type { SimMember } from "../world/member.ts";
 

@@ -8,7 +8,7 @@ import { isRaftError } from "../../contracts/errors.ts";
 import { LocalGroup } from "../../host/local_group.ts";
 import type { SimRandom } from "../base/prng.ts";
 import { fail } from "../base/violation.ts";
-import type { GroupHandle } from "../checks/member_checks.ts";
+import type { GroupHandle } from "../checks/member_view.ts";
 import type { SimGroup } from "../world/group.ts";
 import type { SimMember } from "../world/member.ts";
 

@@ -24,7 +24,7 @@ import {
   type TrackedCommand,
 } from "../checks/command_checks.ts";
 import type { TrackedQuery } from "../checks/copied_queries.ts";
-import type { GroupHandle } from "../checks/member_checks.ts";
+import type { GroupHandle } from "../checks/member_view.ts";
 import type { SimGroup } from "../world/group.ts";
 import type { SimMember } from "../world/member.ts";
 import {

@@ -4,19 +4,16 @@
  *
  * @module
  */
-import type { InstallSnapshot } from "../../core/message.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import type { RawNodeOptions } from "../../core/raft.ts";
 import type { Ready, RestoredState } from "../../core/ready.ts";
 import type { GroupId, MemberId } from "../../core/types.ts";
 import type { MarkCounter } from "../base/marks.ts";
-import type { CheckName } from "../base/violation.ts";
 import type { VirtualTime } from "../base/virtual_time.ts";
 import type { AnyWorkload } from "../base/workload.ts";
 import type { CommandChecks } from "../checks/command_checks.ts";
 import type { FeedChecks } from "../checks/feed_checks.ts";
 import type { MachineChecks, WriteCounts } from "../checks/machine_checks.ts";
-import type { MemberChecks } from "../checks/member_checks.ts";
 import type { MemberView } from "../checks/member_view.ts";
 import type { Oracle } from "../checks/oracle.ts";
 import type { SessionChecks } from "../checks/session_checks.ts";
@@ -37,10 +34,6 @@ export interface SimHooks {
   onRestore?(id: MemberId, restored: RestoredState): RestoredState;
   /** Changes a Ready before the host processes it. */
   onReady?(id: MemberId, ready: Ready, core: RawNode): Ready;
-  /**
-   * Checks to disable, to find out whether other checks detect the same bug.
-   */
-  readonly mute?: readonly CheckName[];
 }
 
 /**
@@ -80,7 +73,6 @@ export interface GroupContext {
   readonly world: RunContext;
   readonly members: readonly MemberView[];
   readonly oracle: Oracle;
-  readonly checks: MemberChecks;
   readonly machines: MachineChecks;
   readonly feed: FeedChecks;
   /** `undefined` unless the machine is from `defineMachine`. */
@@ -92,9 +84,7 @@ export interface GroupContext {
   dueAt: number;
   /** Called after each step of a core. */
   confUsed(core: RawNode): void;
-  /**
-   * Called when a leader asks its host to send a snapshot. The host sends the
-   * data of the snapshot separately.
-   */
-  sendsSnapshot(sender: MemberView, message: InstallSnapshot): void;
+  coreStarted(id: MemberId, core: RawNode, options: RawNodeOptions): void;
+  readyTaken(id: MemberId, core: RawNode, ready: Ready): void;
+  diskLost(id: MemberId): void;
 }

@@ -3,12 +3,11 @@
  *
  * @module
  */
-import { isRaftError } from "../../contracts/errors.ts";
 import { internalsOf } from "../../contracts/machine_internals.ts";
-import type { Envelope } from "../../contracts/transport.ts";
-import { DEFAULT_CONFIG } from "../../core/config.ts";
-import type { InstallSnapshot, Message } from "../../core/message.ts";
+import type { Message } from "../../core/message.ts";
+import type { RawNodeOptions } from "../../core/raft.ts";
 import type { RawNode } from "../../core/raw_node.ts";
+import type { Ready } from "../../core/ready.ts";
 import {
   type ConfChange,
   type ConfState,
@@ -16,10 +15,7 @@ import {
   type GroupId,
   type MemberId,
 } from "../../core/types.ts";
-import {
-  type MembershipChange,
-  toSteps,
-} from "../../host/membership/membership_change.ts";
+import type { MembershipChange } from "../../host/membership/membership_change.ts";
 import type { MembershipOutcome } from "../../host/membership/memberships.ts";
 import {
   GUARDED_BOOTSTRAP,
@@ -33,7 +29,6 @@ import { SimRandom } from "../base/prng.ts";
 import type { VirtualTime } from "../base/virtual_time.ts";
 import { CommandChecks } from "../checks/command_checks.ts";
 import { KeyChecks } from "../checks/key_checks.ts";
-import { ChangeChecks } from "../checks/conf_checks.ts";
 import {
   type ConfRoles,
   isQuorum,
@@ -49,9 +44,7 @@ import {
 } from "../checks/confs_in_play.ts";
 import { FeedChecks } from "../checks/feed_checks.ts";
 import { MachineChecks, WriteCounts } from "../checks/machine_checks.ts";
-import { type GroupHandle, MemberChecks } from "../checks/member_checks.ts";
-import type { MemberView } from "../checks/member_view.ts";
-import { MessageChecks } from "../checks/message_checks.ts";
+import type { GroupHandle } from "../checks/member_view.ts";
 import { Oracle } from "../checks/oracle.ts";
 import {
   createSessionChecks,
@@ -81,27 +74,32 @@ const CHANGE_MS = 20_000;
 /** Delay between a write and the next state comparison. */
 export const STATE_CHECK_MS = 3_000;
 
-/**
- * Election timeouts within which a leader must step down after losing its vote.
- */
-const HAND_OVER_TIMEOUTS = 5;
-
-/** Lets workloads and faults react to what happens in a group. */
+/** Lets workloads, faults and checkers react to what happens in a group. */
 export interface GroupListener {
   /** Called for each message that a member sends. */
   sees?(message: Message): void;
+  /** Called once all listeners have seen the message. */
+  sent?(from: MemberId, message: Message): void;
   /** Called before a packet is delivered. It may be late or a duplicate. */
   arrives?(packet: Packet): void;
   /** Called with the new machine of a starting member, before its first use. */
   installed?(id: MemberId, handlers: Handlers): void;
   /** Called with a starting member, once it has its `machine`. */
   starting?(member: SimMember): void;
+  /** Called with the new core of a starting member, before its first step. */
+  coreStarted?(id: MemberId, core: RawNode, options: RawNodeOptions): void;
   started?(member: SimMember, handle: GroupHandle): void;
   stopping?(member: SimMember): void;
   /** Called when a member's process ends or the member retires. */
   lost?(id: MemberId): void;
   /** Called with the configuration of a core after each of its steps. */
   confUsed?(conf: ConfState): void;
+  /** Called when a host has taken a Ready and is about to write it. */
+  readyTaken?(id: MemberId, core: RawNode, ready: Ready): void;
+  /** Called when a member's disk was replaced by an empty or an older one. */
+  diskLost?(id: MemberId): void;
+  /** Called for each membership change. `outcome` is missing if the member is down. */
+  changeRequested?(change: MembershipChange, outcome?: Promise<unknown>): void;
 }
 
 export class SimGroup implements GroupContext, MemberProgram {
@@ -115,10 +113,8 @@ export class SimGroup implements GroupContext, MemberProgram {
   readonly oracle: Oracle;
   readonly machines: MachineChecks;
   readonly feed: FeedChecks = new FeedChecks();
-  readonly changes: ChangeChecks;
   /** `undefined` in runs without sessions. */
   readonly sessions: SessionChecks | undefined;
-  readonly checks: MemberChecks;
   /** `undefined` unless the machine is from `defineMachine`. */
   readonly commands: CommandChecks | undefined;
   readonly writes: WriteCounts;
@@ -138,7 +134,6 @@ export class SimGroup implements GroupContext, MemberProgram {
   /** Workloads and faults fork their random numbers from this stream. */
   readonly random: SimRandom;
   readonly #listeners: GroupListener[] = [];
-  readonly #messages: MessageChecks;
   /** Draws the feed's history size whenever a member starts. */
   readonly #feedRandom: SimRandom;
   readonly #quotaRandom: SimRandom;
@@ -150,31 +145,20 @@ export class SimGroup implements GroupContext, MemberProgram {
     this.group = group;
     this.world = world;
     this.random = random;
-    const { hooks, marks, options } = world;
+    const { marks, options } = world;
     this.options = options;
     this.marks = marks;
     this.network = world.network;
     this.time = world.time;
-    const { electionTicks = DEFAULT_CONFIG.electionTicks } = options.core;
-    const { members } = this;
     this.conf = initialConf(options);
-    this.oracle = new Oracle({
-      members,
-      conf: this.conf,
-      marks,
-      handOverTicks: HAND_OVER_TIMEOUTS * electionTicks,
-      mute: hooks.mute ?? [],
-    });
+    this.oracle = new Oracle(this.conf);
     this.machines = new MachineChecks(this.oracle.committed);
-    this.changes = new ChangeChecks(this.oracle.committed);
     const machine = world.workload.machine(new Map());
     const isDefined = machine instanceof TableMachine;
     this.commands = isDefined
       ? new CommandChecks(new KeyChecks(marks, world.workload.idempotency))
       : undefined;
     this.sessions = createSessionChecks(options, marks, isDefined);
-    this.#messages = new MessageChecks(this.oracle, members);
-    this.checks = new MemberChecks(this);
     for (const id of this.conf.voters) this.#add(id);
     this.writes = new WriteCounts(machine, {
       oracle: this.oracle,
@@ -376,17 +360,14 @@ export class SimGroup implements GroupContext, MemberProgram {
     change: MembershipChange,
     request: () => T,
   ): T {
-    const count = this.changes.requested(toSteps(change));
     const changing = request();
     this.changeCount++;
     this.time.later(CHANGE_MS, { type: "operator" }, () => {
       this.changeCount--;
     });
-    changing?.catch((error) => {
-      if (isRaftError(error) && error.outcome === "notAppended") {
-        this.changes.notAppended(count);
-      }
-    });
+    for (const listener of this.#listeners) {
+      listener.changeRequested?.(change, changing);
+    }
     return changing;
   }
 
@@ -465,20 +446,30 @@ export class SimGroup implements GroupContext, MemberProgram {
     for (const listener of this.#listeners) listener.confUsed?.(conf);
   }
 
-  sendsSnapshot(sender: MemberView, message: InstallSnapshot): void {
-    for (const listener of this.#listeners) listener.sees?.(message);
-    this.#messages.check(sender, message);
+  coreStarted(id: MemberId, core: RawNode, options: RawNodeOptions): void {
+    for (const listener of this.#listeners) {
+      listener.coreStarted?.(id, core, options);
+    }
   }
 
-  sends(from: MemberId, { message }: Envelope<Message>): void {
-    const sender = this.memberOf(from);
-    if (sender === undefined) return;
-    for (const listener of this.#listeners) listener.sees?.(message);
-    try {
-      this.#messages.check(sender, message);
-    } catch (error) {
-      this.time.fail(error);
+  readyTaken(id: MemberId, core: RawNode, ready: Ready): void {
+    for (const message of ready.messages) {
+      // The host sends a snapshot in chunks, so the network never sees this.
+      if (message.type === "installSnapshot") this.sends(id, message);
     }
+    for (const listener of this.#listeners) {
+      listener.readyTaken?.(id, core, ready);
+    }
+  }
+
+  diskLost(id: MemberId): void {
+    for (const listener of this.#listeners) listener.diskLost?.(id);
+  }
+
+  sends(from: MemberId, message: Message): void {
+    if (this.memberOf(from) === undefined) return;
+    for (const listener of this.#listeners) listener.sees?.(message);
+    for (const listener of this.#listeners) listener.sent?.(from, message);
   }
 
   arrives(packet: Packet): void {

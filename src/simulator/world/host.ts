@@ -18,7 +18,7 @@ import type { SimRandom } from "../base/prng.ts";
 import { Violation } from "../base/violation.ts";
 import { expectSettled } from "../checks/call_deadlines.ts";
 import type { TrackedQuery } from "../checks/copied_queries.ts";
-import type { GroupHandle } from "../checks/member_checks.ts";
+import type { GroupHandle } from "../checks/member_view.ts";
 import type { SimIdleLinks } from "../platform/idle_links.ts";
 import { SimClock, SimProcess } from "../platform/process.ts";
 import { addressOf } from "../platform/wiring.ts";

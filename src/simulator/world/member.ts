@@ -13,13 +13,11 @@ import type { GroupId, LogIndex, MemberId } from "../../core/types.ts";
 import type { MachineDisk } from "../base/workload.ts";
 import type { Callee } from "../checks/call_deadlines.ts";
 import {
-  type CheckedMember,
+  DiskLoss,
   type GroupHandle,
-  ReadChecks,
-} from "../checks/member_checks.ts";
-import { DiskLoss, type LossKind } from "../checks/member_view.ts";
-import { LeaseGrants } from "../checks/lease_grants.ts";
-import { checkCounted, checkHeard } from "../checks/message_checks.ts";
+  type LossKind,
+  type MemberView,
+} from "../checks/member_view.ts";
 import type { SimClock } from "../platform/process.ts";
 import type { GroupContext } from "./context.ts";
 import { GroupDisk, type SimDisk } from "./disk.ts";
@@ -53,7 +51,7 @@ export const STEPS = [
 ] as const;
 
 /** One member of one group. The object is kept when its process restarts. */
-export class SimMember implements CheckedMember {
+export class SimMember implements MemberView {
   readonly id: MemberId;
   readonly group: GroupId;
   readonly host: MemberHost;
@@ -82,9 +80,7 @@ export class SimMember implements CheckedMember {
   newReadCount = 0;
   /** When the core last received a message from each member. */
   readonly #heardAt = new Map<MemberId, number>();
-  #grants = new LeaseGrants();
   readonly #team: GroupContext;
-  readonly #reads: ReadChecks;
   /** Tells the host to process the next Ready of the core. */
   #wake: () => void = () => {};
 
@@ -94,7 +90,6 @@ export class SimMember implements CheckedMember {
     this.host = host;
     this.#team = team;
     this.disk = new GroupDisk(team.oracle);
-    this.#reads = new ReadChecks(team.oracle);
     this.loss = new DiskLoss(this, team.world.marks);
     host.disk.show(team.group, this.disk);
   }
@@ -135,13 +130,11 @@ export class SimMember implements CheckedMember {
   lostDisk(kind: LossKind): void {
     this.loss.record(kind, this.#team.oracle.committed.lastIndex);
     this.machineDisk = new Map();
-    this.#grants = new LeaseGrants();
     this.isDestroyed = false;
-    this.#team.oracle.voteRegister.forget(this.id);
+    this.#team.diskLost(this.id);
   }
 
   newNode(options: RawNodeOptions, wake: () => void): RawNode {
-    const { checks, oracle } = this.#team;
     const { hooks, marks } = this.#team.world;
     const { id } = options;
     const restored = hooks.onRestore?.(id, options.restored) ??
@@ -164,11 +157,7 @@ export class SimMember implements CheckedMember {
     this.#watch(core);
     this.core = core;
     this.#wake = wake;
-    this.#check(() => {
-      this.#grants.checkStart(own, this.#team.world.time.now);
-      oracle.started(this, core);
-      checks.stepped(this, core);
-    });
+    this.#team.coreStarted(id, core, own);
     return core;
   }
 
@@ -177,67 +166,39 @@ export class SimMember implements CheckedMember {
     this.handle = undefined;
   }
 
-  /** Lets the checkers observe all calls to a core. */
+  /** Runs a check. A violation ends the whole run, not only this member. */
+  check(check: () => void): void {
+    if (this.host.process.isOver) return;
+    try {
+      check();
+    } catch (error) {
+      this.#team.world.time.fail(error);
+      throw error;
+    }
+  }
+
+  /** Lets the oracle observe all calls to a core. */
   #watch(core: RawNode): void {
-    const { checks, members, oracle } = this.#team;
-    for (const name of STEPS) {
+    for (const name of [...STEPS, "tick", "step"] as const) {
       around(core, name, (run, ..._parameters) => {
         const result = run();
-        this.#team.confUsed(core);
-        this.#check(() => checks.stepped(this, core));
+        if (name !== "tick" && name !== "step") this.#team.confUsed(core);
+        this.check(() => this.#team.oracle.observe(this, core));
         return result;
       });
     }
-    around(core, "tick", (tick) => {
-      const before = { lastIndex: core.lastIndex, quiesced: core.quiesced };
-      tick();
-      this.#check(() => checks.ticked(this, core, before));
-    });
-    around(core, "step", (step, message) => {
+    around(core, "step", (step, { from, type }) => {
       // The host can hold back a forwarded proposal long after its arrival.
-      if (message.type !== "propose") {
-        this.#heardAt.set(message.from, this.host.process.now());
-      }
-      this.#check(() => {
-        // The core ignores a late vote of an earlier campaign.
-        const isCounted = message.type === "requestVoteResponse" &&
-          !message.reject && core.role === "candidate" &&
-          core.term === message.term;
-        if (isCounted) {
-          checkCounted(members, oracle.committed, message);
-        }
-        checks.hears(message);
-      });
-      const result = step();
-      this.#check(() => {
-        checkHeard(core, message);
-        checks.heard(core, message);
-        checks.stepped(this, core);
-      });
-      return result;
+      if (type !== "propose") this.#heardAt.set(from, this.host.process.now());
+      return step();
     });
-    let hasHandedOut = false;
-    around(core, "hasReady", (hasReady) => {
-      const isReady = hasReady();
-      if (!isReady && hasHandedOut) {
-        this.#check(() => oracle.readysDrained(this, core));
-      }
-      hasHandedOut &&= isReady;
-      return isReady;
-    });
-    around(core, "ready", (ready) => {
-      hasHandedOut = true;
-      const taken = ready();
-      this.#grants.record(taken, this.#team.world.time.now);
-      return this.#readyTaken(core, taken);
-    });
+    around(core, "ready", (ready) => this.#readyTaken(core, ready()));
     this.#watchReads(core);
   }
 
   #watchReads(core: RawNode): void {
     const { marks } = this.#team.world;
-    around(core, "readIndex", (readIndex, context) => {
-      this.#reads.asks(context);
+    around(core, "readIndex", (readIndex) => {
       if (this.newReadCount === 0) marks.hit("readRetried");
       this.newReadCount = 0;
       const result = readIndex();
@@ -247,32 +208,15 @@ export class SimMember implements CheckedMember {
   }
 
   #readyTaken(core: RawNode, taken: Ready): Ready {
-    const { checks, oracle, world: { hooks } } = this.#team;
+    const { oracle, world: { hooks } } = this.#team;
     const ready = hooks.onReady?.(this.id, taken, core) ?? taken;
-    this.#check(() => {
-      for (const message of ready.messages) {
-        if (message.type === "installSnapshot") {
-          this.#team.sendsSnapshot(this, message);
-        }
-      }
-      checks.readyTaken(this, core, ready);
-      for (const state of ready.readStates) this.#reads.confirmed(core, state);
+    this.check(() => {
+      this.#team.readyTaken(this.id, core, ready);
       this.disk.recordWrite(ready);
       oracle.entriesWritten(this, ready.entries);
       oracle.observe(this, core);
     });
     return ready;
-  }
-
-  /** Runs a check. A violation ends the whole run, not only this member. */
-  #check(check: () => void): void {
-    if (this.host.process.isOver) return;
-    try {
-      check();
-    } catch (error) {
-      this.#team.world.time.fail(error);
-      throw error;
-    }
   }
 }
 

@@ -159,7 +159,7 @@ export class World implements Cluster {
         const { message } = envelope;
         if (this.#listeners.some((one) => one.claims?.(message))) return;
         for (const listener of this.#listeners) listener.sees?.(message);
-        this.groups[envelope.group - 1]?.sends(from, envelope);
+        this.groups[envelope.group - 1]?.sends(from, message);
       },
       onArrival: (packet) => this.groups[packet.group - 1]?.arrives(packet),
     };

@@ -25,6 +25,8 @@ import {
   STEPS,
 } from "../../../src/simulator/world/member.ts";
 import type { World } from "../../../src/simulator/world/world.ts";
+import type { ProtocolChecks } from "./checks/protocol.ts";
+import type { RaftChecks } from "./checks/raft_checks.ts";
 import type { Mark } from "./marks.ts";
 
 type Marks = MarkCounter<Mark>;
@@ -37,17 +39,21 @@ const TICK_GAP_MS = 300;
 const SAMPLE_TICKS = 20;
 
 /** Call it before the run. */
-export function watchCoverage({ groups, options }: World, marks: Marks): void {
+export function watchCoverage(
+  { groups, options }: World,
+  checks: readonly ProtocolChecks[],
+  marks: Marks,
+): void {
   const all = options.flags.flat();
   const isMixed = all.some((one) =>
     one.preVote !== all[0]?.preVote || one.checkQuorum !== all[0]?.checkQuorum
   );
   if (isMixed) marks.hit("mixedFlags");
   if (groups.length > 1) marks.hit("severalGroups");
-  for (const group of groups) {
+  for (const { group, raft } of checks) {
     if (group.conf.witnesses.length > 0) marks.hit("initialWitness");
     group.listen(new MessageCoverage(group, marks));
-    group.listen(new CoreCoverage(group, marks));
+    group.listen(new CoreCoverage(group, raft, marks));
   }
 }
 
@@ -134,13 +140,15 @@ class MessageCoverage implements GroupListener {
 
 class CoreCoverage implements GroupListener {
   readonly #group: SimGroup;
+  readonly #raft: RaftChecks;
   readonly #marks: Marks;
   readonly #candidates = new Map<Term, Set<MemberId>>();
   /** Number of committed configurations that have been examined. */
   #confCount = 1;
 
-  constructor(group: SimGroup, marks: Marks) {
+  constructor(group: SimGroup, raft: RaftChecks, marks: Marks) {
     this.#group = group;
+    this.#raft = raft;
     this.#marks = marks;
   }
 
@@ -203,7 +211,7 @@ class CoreCoverage implements GroupListener {
       this.#marks.hit("candidateFailed");
       if (
         (this.#candidates.get(seen.term)?.size ?? 0) > 1 &&
-        !this.#group.oracle.leaderLogs.has(seen.term)
+        !this.#raft.leaderLogs.has(seen.term)
       ) this.#marks.hit("splitVote");
     }
     if (role !== "candidate") return;
@@ -212,14 +220,15 @@ class CoreCoverage implements GroupListener {
 
   #elected(core: RawNode): void {
     const { members, oracle } = this.#group;
-    const inheritedIndex = oracle.leaderLogs.get(core.term)?.inherited.length ??
-      0;
+    const inheritedIndex =
+      this.#raft.leaderLogs.get(core.term)?.inherited.length ??
+        0;
     this.#marks.hit("leaderElected");
-    if (oracle.leaderLogs.size > 1) this.#marks.hit("leaderOfLaterTerm");
+    if (this.#raft.leaderLogs.size > 1) this.#marks.hit("leaderOfLaterTerm");
     if (inheritedIndex > oracle.committed.lastIndex) {
       this.#marks.hit("priorTermEntriesAtElection");
       const next = oracle.committed.lastIndex + 1;
-      if (oracle.onQuorum(core.conf, next, core.termAt(next) ?? 0)) {
+      if (this.#raft.onQuorum(core.conf, next, core.termAt(next) ?? 0)) {
         this.#marks.hit("figure8Threat");
       }
     }

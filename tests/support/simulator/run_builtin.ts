@@ -5,6 +5,7 @@
  */
 import { MarkCounter } from "../../../src/simulator/base/marks.ts";
 import { SimRandom } from "../../../src/simulator/base/prng.ts";
+import type { CheckName } from "../../../src/simulator/base/violation.ts";
 import type { AnyWorkload } from "../../../src/simulator/base/workload.ts";
 import { drawOptions } from "../../../src/simulator/options/draw_options.ts";
 import type {
@@ -18,6 +19,7 @@ import {
 } from "../../../src/simulator/simulate.ts";
 import type { WorldExtras } from "../../../src/simulator/world/world.ts";
 import { newProtocolNemesis } from "./attacks/nemesis_protocol.ts";
+import { checkProtocol } from "./checks/protocol.ts";
 import { watchCoverage } from "./coverage.ts";
 import {
   addMarks,
@@ -57,6 +59,8 @@ export type BuiltinOverrides = Overrides<Omit<BuiltinOptions, "seed">>;
 export interface BuiltinRun extends WorldExtras {
   readonly seed: number;
   readonly overrides?: BuiltinOverrides | undefined;
+  /** Checks to disable, see {@linkcode checkProtocol}. */
+  readonly mute?: readonly CheckName[] | undefined;
 }
 
 export interface BuiltinResult extends SimResult {
@@ -71,7 +75,7 @@ export async function runBuiltin(run: BuiltinRun): Promise<BuiltinResult> {
     newChanger: newProtocolNemesis,
     addActors(world) {
       setUpWrongStates(world);
-      watchCoverage(world, marks);
+      watchCoverage(world, checkProtocol(world, run.mute), marks);
       if (!options.host.definedMachine) return;
       setUpBank(world, marks, drawFault(options));
       for (const group of world.groups) startSaltReader(group, marks);

@@ -4,11 +4,12 @@ import { RaftError } from "../../../src/contracts/errors.ts";
 import { LocalGroup } from "../../../src/host/local_group.ts";
 import type { Committed } from "../../../src/host/options.ts";
 import type { CheckName } from "../../../src/simulator/base/violation.ts";
-import { type SimOverrides, simulate } from "../../../src/simulator/mod.ts";
+import type { SimOverrides } from "../../../src/simulator/mod.ts";
 import { adding } from "../../support/simulator/adder.ts";
 import { findFailure } from "../../support/simulator/fixtures.ts";
 import { replace } from "../../support/simulator/replace.ts";
 import { runBuiltin } from "../../support/simulator/run_builtin.ts";
+import { simulateChecked } from "../../support/simulator/checks/protocol.ts";
 
 /** Clients that write one command at a time, without sessions. */
 const WRITERS: SimOverrides = {
@@ -80,7 +81,7 @@ describe("Simulated clients", () => {
   }
 
   it("stay within the event budget under heavy load", async () => {
-    const { failure, okCount } = await simulate({
+    const { failure, okCount } = await simulateChecked({
       ...adding(),
       next: () => ({ type: "query", query: "sum" }),
       seed: 1,

@@ -1,11 +1,11 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { type KvCommand, KvMachine } from "../../../src/machines/kv/mod.ts";
-import { simulate } from "../../../src/simulator/mod.ts";
 import { findFailure } from "../../support/simulator/fixtures.ts";
 import { replace as replaceMethod } from "../../support/simulator/replace.ts";
 import { simulateKv } from "../../support/simulator/kv/run.ts";
 import { REAL_PARTS } from "../../support/simulator/real_links.ts";
+import { simulateChecked } from "../../support/simulator/checks/protocol.ts";
 
 /** Seeds with short runs. `deno task sim --machine kv` runs more seeds. */
 const SEEDS = [9, 10, 11, 12, 13, 14, 15, 16];
@@ -101,7 +101,7 @@ describe("KvMachine in the simulator", () => {
       isDamaged = true;
       machine.apply([{ index: 0, term: 0, command: put("key 5") }]);
     };
-    const { failure } = await simulate({
+    const { failure } = await simulateChecked({
       seed: 1,
       overrides: {
         ...QUIET,

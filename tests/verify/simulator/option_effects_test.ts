@@ -2,10 +2,11 @@
 import { describe, it } from "node:test";
 import { assertEquals } from "@std/assert";
 import { defineMachine } from "../../../mod.ts";
-import { type SimOverrides, simulate } from "../../../src/simulator/mod.ts";
+import type { SimOverrides } from "../../../src/simulator/mod.ts";
 import { deepMerge } from "../../../src/simulator/options/overrides.ts";
 import { isRecord } from "../../../src/util/is_object.ts";
 import { adding } from "../../support/simulator/adder.ts";
+import { simulateChecked } from "../../support/simulator/checks/protocol.ts";
 
 const MAX_SEEDS = 30;
 
@@ -63,8 +64,8 @@ async function run(
   };
   // Some options apply only to a machine class, or only to a defined machine.
   const result = seed % 2 === 0
-    ? await simulate({ ...common, ...adding() })
-    : await simulate({
+    ? await simulateChecked({ ...common, ...adding() })
+    : await simulateChecked({
       ...common,
       machine: newNotes,
       next: (random) =>

@@ -7,7 +7,7 @@ import { Tracker } from "../../../src/core/tracker.ts";
 import type { Entry, MemberId } from "../../../src/core/types.ts";
 import { WitnessFilter } from "../../../src/core/witness_filter.ts";
 import { Peers } from "../../../src/host/peers/peers.ts";
-import { simulate, type SimulateOptions } from "../../../src/simulator/mod.ts";
+import type { SimulateOptions } from "../../../src/simulator/mod.ts";
 import type { CheckName } from "../../../src/simulator/base/violation.ts";
 import type { ProtocolFaultKind } from "../../../src/simulator/options/options.ts";
 import {
@@ -23,6 +23,7 @@ import {
   runBuiltin,
 } from "../../support/simulator/run_builtin.ts";
 import { changeMessages } from "../../support/simulator/hooks.ts";
+import { simulateChecked } from "../../support/simulator/checks/protocol.ts";
 
 const SEEDS = 25;
 
@@ -63,7 +64,7 @@ async function assertFinds<C, R, Q, A>(
     SEEDS,
     (seed) =>
       "machine" in run
-        ? simulate({ overrides: PUBLIC_BUSY, ...run, seed })
+        ? simulateChecked({ overrides: PUBLIC_BUSY, ...run, seed })
         : runBuiltin({ overrides: BUSY, ...run, seed }),
     (failure) => failure.check === check,
   );
@@ -282,7 +283,7 @@ describe("Simulator with a broken protocol", () => {
       { value: commitByCounting },
       () =>
         assertFinds("leaderCompleteness", {
-          hooks: { mute: ["commitOfOwnTerm"] },
+          mute: ["commitOfOwnTerm"],
           overrides: {
             ...busyWith("figureEight"),
             ticks: 2_000,

@@ -2,10 +2,9 @@
 import { describe, it } from "node:test";
 import { assert, assertEquals } from "@std/assert";
 import { MAX_RESULT_BYTES } from "../../../src/rsm/outcomes.ts";
-import { simulate } from "../../../src/simulator/mod.ts";
 import { MarkCounter } from "../../../src/simulator/base/marks.ts";
 import { simulateWith } from "../../../src/simulator/simulate.ts";
-import type { World } from "../../../src/simulator/world/world.ts";
+import type { Simulation } from "../../../src/simulator/simulation.ts";
 import { watchCoverage } from "../../support/simulator/coverage.ts";
 import {
   type Coverage,
@@ -24,6 +23,10 @@ import {
   type BuiltinOverrides,
   runBuiltin,
 } from "../../support/simulator/run_builtin.ts";
+import {
+  checkProtocol,
+  simulateChecked,
+} from "../../support/simulator/checks/protocol.ts";
 
 const OPTIONS: SessionOptions = {
   clientRate: 1,
@@ -99,7 +102,8 @@ describe("Simulated clients with sessions", () => {
     let resent = 0;
     for (let seed = 1; seed <= 12 && repeated * resent === 0; seed++) {
       const coverage = new MarkCounter();
-      const addActors = (world: World) => watchCoverage(world, coverage);
+      const addActors = (world: Simulation) =>
+        watchCoverage(world, checkProtocol(world), coverage);
       const { failure, marks } = await simulateWith(
         { addActors },
         {
@@ -140,7 +144,7 @@ describe("Simulated clients with sessions", () => {
       }
     }
     await reachMarks(12, ["sessionResultNotKept"], (seed) =>
-      simulate({
+      simulateChecked({
         machine: () => new Wordy(),
         next: (_, serial) => ({ type: "command", command: serial }),
         seed,

@@ -10,10 +10,10 @@ import type {
 import { EMPTY_CONF } from "../../../../src/core/types.ts";
 import {
   isQuorum,
-  quorumsOverlap,
   rolesAfter,
   rolesKey,
 } from "../../../../src/simulator/checks/conf_model.ts";
+import { quorumsOverlap } from "../../../support/simulator/checks/conf_checks.ts";
 import { SimRandom } from "../../../../src/simulator/base/prng.ts";
 
 const TRANSITIONS = ["auto", "simple", "implicit", "explicit"] as const;

@@ -18,8 +18,8 @@ import {
   isMajority,
   rolesAfter,
 } from "../../../../src/simulator/checks/conf_model.ts";
-import { WitnessChecks } from "../../../../src/simulator/checks/leader_checks.ts";
-import { BoundChecks } from "../../../../src/simulator/checks/member_checks.ts";
+import { WitnessChecks } from "../../../support/simulator/checks/leader_checks.ts";
+import { BoundChecks } from "../../../support/simulator/checks/member_checks.ts";
 import type { MemberView } from "../../../../src/simulator/checks/member_view.ts";
 import {
   announcesCommit,

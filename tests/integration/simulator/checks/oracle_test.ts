@@ -10,13 +10,14 @@ import {
 } from "../../../../src/simulator/base/violation.ts";
 import type { MemberView } from "../../../../src/simulator/checks/member_view.ts";
 import { Oracle } from "../../../../src/simulator/checks/oracle.ts";
+import { RaftChecks } from "../../../support/simulator/checks/raft_checks.ts";
 import type { GroupDisk } from "../../../../src/simulator/world/disk.ts";
 import { log } from "../../../support/core/cluster.ts";
 import { newView } from "../../../support/simulator/fixtures.ts";
 
 const CONF = { ...EMPTY_CONF, voters: [1, 2, 3] };
 
-/** The parts of a core that the oracle reads. */
+/** The parts of a core that the checks read. */
 class Core {
   role = "follower";
   term = 1;
@@ -44,9 +45,10 @@ class Core {
 class Group {
   readonly members: MemberView[] = [];
   readonly cores: Core[] = [];
-  readonly oracle: Oracle = new Oracle({
+  readonly oracle: Oracle = new Oracle(CONF);
+  readonly raft: RaftChecks = new RaftChecks({
     members: this.members,
-    conf: CONF,
+    oracle: this.oracle,
     marks: new MarkCounter(),
     handOverTicks: 50,
     mute: [],
@@ -68,28 +70,29 @@ class Group {
         core: core as unknown as RawNode,
       };
       this.members.push(member);
-      this.oracle.started(member, member.core);
+      this.raft.started(member, member.core);
     }
   }
 
-  /** Changes fields of a member's core and passes the core to the oracle. */
+  /** Changes fields of a member's core and passes the core to the checks. */
   step(id: MemberId, after: Partial<Core>): void {
     const { core, member } = this.#of(id);
     Object.assign(core, after);
     this.oracle.observe(member, core as unknown as RawNode);
+    this.raft.observe(member, core as unknown as RawNode);
   }
 
   /** Makes a member win an election with its own vote and one other vote. */
   elect(id: MemberId, term: number): void {
-    this.oracle.votes(term, id % 3 + 1, id);
+    this.raft.votes(term, id % 3 + 1, id);
     this.step(id, { role: "leader", term });
   }
 
-  /** Passes a Ready of a member to the oracle. */
+  /** Passes a Ready of a member to the checks. */
   write(id: MemberId, ready: Partial<Ready>): void {
     const { core, member } = this.#of(id);
     const all = { entries: [], ...ready } as unknown as Ready;
-    this.oracle.readyTaken(member, core as unknown as RawNode, all);
+    this.raft.readyTaken(member, core as unknown as RawNode, all);
   }
 
   #of(id: MemberId): { readonly core: Core; readonly member: MemberView } {
@@ -118,10 +121,10 @@ const CASES: readonly {
   {
     check: "oneVotePerTerm",
     wrong: "a member that votes for two candidates (H01)",
-    run: ({ oracle }) => {
-      oracle.votes(2, 3, 1);
-      oracle.votes(2, 3, 1);
-      oracle.votes(2, 3, 2);
+    run: ({ raft }) => {
+      raft.votes(2, 3, 1);
+      raft.votes(2, 3, 1);
+      raft.votes(2, 3, 2);
     },
   },
   {
@@ -202,7 +205,7 @@ const CASES: readonly {
   },
 ];
 
-describe("Oracle", () => {
+describe("RaftChecks and Oracle", () => {
   it("accepts members that elect a leader, commit entries and apply them", () => {
     const group = new Group();
     group.elect(1, 1);

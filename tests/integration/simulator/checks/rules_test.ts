@@ -4,16 +4,16 @@ import type { RawNode } from "../../../../src/core/raw_node.ts";
 import { type ConfState, EMPTY_CONF } from "../../../../src/core/types.ts";
 import {
   PromotionChecks,
-} from "../../../../src/simulator/checks/conf_checks.ts";
+} from "../../../support/simulator/checks/conf_checks.ts";
 import { CommittedLog } from "../../../../src/simulator/checks/logs.ts";
 import {
   LeaseChecks,
   QuorumContactChecks,
-} from "../../../../src/simulator/checks/member_checks.ts";
+} from "../../../support/simulator/checks/member_checks.ts";
 import {
   checkHeard,
   TransferChecks,
-} from "../../../../src/simulator/checks/message_checks.ts";
+} from "../../../support/simulator/checks/message_checks.ts";
 import { SimRandom } from "../../../../src/simulator/base/prng.ts";
 import { Violation } from "../../../../src/simulator/base/violation.ts";
 import { checkAcceptedChange } from "../../../support/simulator/attacks/accepted_change.ts";

@@ -5,6 +5,7 @@ import { Violation } from "../../../../src/simulator/base/violation.ts";
 import { runLiveness } from "../../../../src/simulator/liveness/run_liveness.ts";
 import { CALM_NETWORK } from "../../../../src/simulator/platform/network.ts";
 import { Simulation } from "../../../../src/simulator/simulation.ts";
+import { checkProtocol } from "../../../support/simulator/checks/protocol.ts";
 import { Adder, adding } from "../../../support/simulator/adder.ts";
 import { resolveOptions } from "../../../support/simulator/run_builtin.ts";
 
@@ -37,6 +38,7 @@ async function hibernateAfter(outages: readonly Outage[], rate = 1) {
     },
   });
   const world = new Simulation(options, adding(() => new Adder()), {});
+  checkProtocol(world);
   reportOutages(world, outages);
   await world.runFaults();
   await runLiveness(world, world.random);

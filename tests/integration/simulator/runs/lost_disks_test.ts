@@ -14,8 +14,9 @@ import {
 import {
   checkCounted,
   MessageChecks,
-} from "../../../../src/simulator/checks/message_checks.ts";
+} from "../../../support/simulator/checks/message_checks.ts";
 import { Oracle } from "../../../../src/simulator/checks/oracle.ts";
+import { RaftChecks } from "../../../support/simulator/checks/raft_checks.ts";
 import { log } from "../../../support/core/cluster.ts";
 import {
   assertViolation,
@@ -84,7 +85,13 @@ describe("Members with a lost disk (H80)", () => {
     assertExists(first);
     third?.loss.record("emptied", 0);
     const checks = new MessageChecks(
-      new Oracle({ members, conf: CONF, marks, handOverTicks: 1, mute: [] }),
+      new RaftChecks({
+        members,
+        oracle: new Oracle(CONF),
+        marks,
+        handOverTicks: 1,
+        mute: [],
+      }),
       members,
     );
     const notice = {

@@ -8,10 +8,11 @@ import {
 } from "../../../../src/core/types.ts";
 import { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import { Violation } from "../../../../src/simulator/base/violation.ts";
-import { ConfChecks } from "../../../../src/simulator/checks/conf_checks.ts";
+import { ConfChecks } from "../../../support/simulator/checks/conf_checks.ts";
 import { CommittedLog } from "../../../../src/simulator/checks/logs.ts";
 import type { MemberView } from "../../../../src/simulator/checks/member_view.ts";
 import { Oracle } from "../../../../src/simulator/checks/oracle.ts";
+import { RaftChecks } from "../../../support/simulator/checks/raft_checks.ts";
 import {
   newCoreOptions,
   newView,
@@ -63,17 +64,17 @@ describe("ConfChecks", () => {
   });
 });
 
-describe("Oracle.checkSnapshot()", () => {
+describe("RaftChecks.checkSnapshot()", () => {
   it("rejects a snapshot whose configuration, term or index differs from the committed log", () => {
     const conf = { ...EMPTY_CONF, voters: [1, 2, 3] };
-    const oracle = new Oracle({
+    const raft = new RaftChecks({
       members: [],
-      conf,
+      oracle: new Oracle(conf),
       marks: new MarkCounter(),
       handOverTicks: 1,
       mute: [],
     });
-    oracle.checkSnapshot("The snapshot", { index: 0, term: 0, conf });
+    raft.checkSnapshot("The snapshot", { index: 0, term: 0, conf });
     const wrong = [
       { index: 0, term: 0, conf: { ...conf, voters: [1, 2] } },
       { index: 0, term: 1, conf },
@@ -81,7 +82,7 @@ describe("Oracle.checkSnapshot()", () => {
     ];
     for (const snapshot of wrong) {
       const error = assertThrows(
-        () => oracle.checkSnapshot("The snapshot", snapshot),
+        () => raft.checkSnapshot("The snapshot", snapshot),
         Violation,
       );
       assertEquals(error.check, "snapshotTruth");

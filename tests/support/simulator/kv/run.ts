@@ -40,6 +40,7 @@ import { expectEqual, WatchClients } from "./watches.ts";
 import { simulateWith } from "../../../../src/simulator/simulate.ts";
 import type { SimHooks } from "../../../../src/simulator/world/context.ts";
 import { newProtocolNemesis } from "../attacks/nemesis_protocol.ts";
+import { checkProtocol } from "../checks/protocol.ts";
 import type { BuiltinRun } from "../run_builtin.ts";
 
 type History = NonNullable<MachineOptions["history"]>;
@@ -73,7 +74,7 @@ export interface KvRun {
 
 /** Runs a seed with one group, and checks the key-value store. */
 export async function simulateKv(
-  options: Omit<BuiltinRun, "onEvent">,
+  options: Omit<BuiltinRun, "mute" | "onEvent">,
 ): Promise<KvRun> {
   const { overrides = {}, seed } = options;
   const { clients, ...others } = overrides;
@@ -92,6 +93,7 @@ export async function simulateKv(
     hooks,
     parts: options.parts,
     newChanger: newProtocolNemesis,
+    addActors: checkProtocol,
   };
   const result = await simulateWith(extras, {
     seed,

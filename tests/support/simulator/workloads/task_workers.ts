@@ -8,7 +8,7 @@ import type { TaskContext } from "../../../../src/contracts/named_calls.ts";
 import { LocalGroup } from "../../../../src/host/local_group.ts";
 import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
 import { SimRandom } from "../../../../src/simulator/base/prng.ts";
-import type { GroupHandle } from "../../../../src/simulator/checks/member_checks.ts";
+import type { GroupHandle } from "../../../../src/simulator/checks/member_view.ts";
 import { until } from "../../../../src/simulator/liveness/until.ts";
 import type { Simulation } from "../../../../src/simulator/simulation.ts";
 import {

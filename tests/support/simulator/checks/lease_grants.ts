@@ -3,9 +3,9 @@
  *
  * @module
  */
-import { RawNode, type RawNodeOptions } from "../../core/raw_node.ts";
-import type { Ready } from "../../core/ready.ts";
-import { fail } from "../base/violation.ts";
+import { RawNode, type RawNodeOptions } from "../../../../src/core/raw_node.ts";
+import type { Ready } from "../../../../src/core/ready.ts";
+import { fail } from "../../../../src/simulator/base/violation.ts";
 
 /** The leases that one member has granted with its current disk. */
 export class LeaseGrants {

@@ -7,14 +7,19 @@
  *
  * @module
  */
-import type { AppendEntries } from "../../core/message.ts";
-import type { RawNode } from "../../core/raw_node.ts";
-import type { Ready } from "../../core/ready.ts";
-import type { ProgressStatus } from "../../core/status.ts";
-import type { ConfState, LogIndex, MemberId, Term } from "../../core/types.ts";
-import { isQuorum } from "./conf_model.ts";
-import type { MarkCounter } from "../base/marks.ts";
-import { fail } from "../base/violation.ts";
+import type { AppendEntries } from "../../../../src/core/message.ts";
+import type { RawNode } from "../../../../src/core/raw_node.ts";
+import type { Ready } from "../../../../src/core/ready.ts";
+import type { ProgressStatus } from "../../../../src/core/status.ts";
+import type {
+  ConfState,
+  LogIndex,
+  MemberId,
+  Term,
+} from "../../../../src/core/types.ts";
+import { isQuorum } from "../../../../src/simulator/checks/conf_model.ts";
+import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
+import { fail } from "../../../../src/simulator/base/violation.ts";
 
 /** State that a checker keeps for each leader during one term. */
 export class LeaderStates<State> {

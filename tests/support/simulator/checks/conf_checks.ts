@@ -5,20 +5,23 @@
  *
  * @module
  */
-import type { RawNode } from "../../core/raw_node.ts";
-import type { Ready } from "../../core/ready.ts";
-import type { ConfChangeStep, LogIndex, MemberId } from "../../core/types.ts";
-import type { MarkCounter } from "../base/marks.ts";
-import { fail } from "../base/violation.ts";
+import type { RawNode } from "../../../../src/core/raw_node.ts";
+import type { Ready } from "../../../../src/core/ready.ts";
+import type {
+  ConfChangeStep,
+  LogIndex,
+  MemberId,
+} from "../../../../src/core/types.ts";
+import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
+import { fail } from "../../../../src/simulator/base/violation.ts";
 import {
   type ConfRoles,
   isQuorum,
-  quorumsOverlap,
   rolesKey,
   votesIn,
-} from "./conf_model.ts";
-import type { CommittedLog } from "./logs.ts";
-import type { MemberView } from "./member_view.ts";
+} from "../../../../src/simulator/checks/conf_model.ts";
+import type { CommittedLog } from "../../../../src/simulator/checks/logs.ts";
+import type { MemberView } from "../../../../src/simulator/checks/member_view.ts";
 
 export class ConfChecks {
   readonly #members: readonly MemberView[];
@@ -208,6 +211,29 @@ export class ConfChecks {
   #findMember(id: MemberId): MemberView | undefined {
     return this.#members.find((member) => member.id === id);
   }
+}
+
+/**
+ * Returns true if every quorum of `left` shares a voter with every quorum of
+ * `right`. Tries all sets of voters.
+ */
+export function quorumsOverlap(left: ConfRoles, right: ConfRoles): boolean {
+  const ids = [
+    ...new Set([
+      ...left.voters,
+      ...left.votersOutgoing,
+      ...right.voters,
+      ...right.votersOutgoing,
+    ]),
+  ];
+  const position = new Map(ids.map((id, i) => [id, i]));
+  for (let set = 0; set < 2 ** ids.length; set++) {
+    const isIn = (id: MemberId) => ((set >> (position.get(id) ?? 0)) & 1) === 1;
+    if (isQuorum(left, isIn) && isQuorum(right, (id) => !isIn(id))) {
+      return false;
+    }
+  }
+  return true;
 }
 
 /**

@@ -14,27 +14,28 @@ import type {
   RequestVote,
   RequestVoteResponse,
   TimeoutNow,
-} from "../../core/message.ts";
-import type { RawNode } from "../../core/raw_node.ts";
-import type { MemberId } from "../../core/types.ts";
-import { fail } from "../base/violation.ts";
-import { votesIn } from "./conf_model.ts";
-import { type CommittedLog, type LeaderLog, leaderLogTermAt } from "./logs.ts";
-import type { MemberView } from "./member_view.ts";
-import type { Oracle } from "./oracle.ts";
+} from "../../../../src/core/message.ts";
+import type { RawNode } from "../../../../src/core/raw_node.ts";
+import type { MemberId } from "../../../../src/core/types.ts";
+import { fail } from "../../../../src/simulator/base/violation.ts";
+import { votesIn } from "../../../../src/simulator/checks/conf_model.ts";
+import type { CommittedLog } from "../../../../src/simulator/checks/logs.ts";
+import { type LeaderLog, leaderLogTermAt } from "./elections.ts";
+import type { MemberView } from "../../../../src/simulator/checks/member_view.ts";
+import type { RaftChecks } from "./raft_checks.ts";
 
 export class MessageChecks {
-  readonly #oracle: Oracle;
+  readonly #raft: RaftChecks;
   readonly #members: readonly MemberView[];
   readonly #transfers: TransferChecks;
 
   constructor(
-    oracle: Oracle,
+    raft: RaftChecks,
     members: readonly MemberView[],
   ) {
-    this.#oracle = oracle;
+    this.#raft = raft;
     this.#members = members;
-    this.#transfers = new TransferChecks(oracle.committed);
+    this.#transfers = new TransferChecks(raft.committed);
   }
 
   check(member: MemberView, message: Message): void {
@@ -59,10 +60,10 @@ export class MessageChecks {
       case "removed":
         return this.#checkRemoved(member, message);
       case "readIndexResponse":
-        if (message.index > this.#oracle.committed.lastIndex) {
+        if (message.index > this.#raft.committed.lastIndex) {
           fail(
             "readIndex",
-            `Leader ${member.id} sends read index ${message.index}, but only ${this.#oracle.committed.lastIndex} is committed`,
+            `Leader ${member.id} sends read index ${message.index}, but only ${this.#raft.committed.lastIndex} is committed`,
           );
         }
         return;
@@ -81,7 +82,7 @@ export class MessageChecks {
     if (hardState.term > term) return;
     // If the term already has a leader, that leader may have replaced entries
     // of the candidate after the candidate created this request.
-    const isLogThere = this.#oracle.leaderLogs.has(term) ||
+    const isLogThere = this.#raft.leaderLogs.has(term) ||
       durable.termAt(lastLogIndex) === lastLogTerm;
     if (
       hardState.term < term || hardState.vote !== member.id || !isLogThere
@@ -108,7 +109,7 @@ export class MessageChecks {
         `Member ${member.id} sends its vote of term ${term} to ${to}, but its disk has term ${hardState.term} and a vote for ${hardState.vote}`,
       );
     }
-    this.#oracle.votes(term, member.id, to);
+    this.#raft.votes(term, member.id, to);
   }
 
   #checkResponse(member: MemberView, message: AppendEntriesResponse): void {
@@ -123,7 +124,7 @@ export class MessageChecks {
     if (reject) return;
     // In a later term, the member may have replaced the entries.
     if (hardState.term > term || index === 0) return;
-    const leadership = this.#oracle.leaderLogs.get(term);
+    const leadership = this.#raft.leaderLogs.get(term);
     const theirs = leadership === undefined
       ? 0
       : leaderLogTermAt(leadership, term, index);
@@ -141,10 +142,10 @@ export class MessageChecks {
     const { term, prevLogIndex, prevLogTerm, entries, commitIndex } = message;
     const leadership = this.#checkLeads(member, message, "sends entries");
     this.#checkPayload(member, message);
-    if (commitIndex > this.#oracle.committed.lastIndex) {
+    if (commitIndex > this.#raft.committed.lastIndex) {
       fail(
         "messageTruth",
-        `Leader ${member.id} sends commit index ${commitIndex}, but only ${this.#oracle.committed.lastIndex} is committed`,
+        `Leader ${member.id} sends commit index ${commitIndex}, but only ${this.#raft.committed.lastIndex} is committed`,
       );
     }
     const last = entries[entries.length - 1];
@@ -171,10 +172,10 @@ export class MessageChecks {
       follower?.disk.durable.lastIndex ?? 0,
       follower?.loss?.heldThrough ?? 0,
     );
-    if (commitIndex > has || commitIndex > this.#oracle.committed.lastIndex) {
+    if (commitIndex > has || commitIndex > this.#raft.committed.lastIndex) {
       fail(
         "messageTruth",
-        `Leader ${member.id} sends commit index ${commitIndex} to ${to}, which holds entries up to ${has}; ${this.#oracle.committed.lastIndex} is committed`,
+        `Leader ${member.id} sends commit index ${commitIndex} to ${to}, which holds entries up to ${has}; ${this.#raft.committed.lastIndex} is committed`,
       );
     }
   }
@@ -185,7 +186,7 @@ export class MessageChecks {
   #checkInstall(member: MemberView, message: InstallSnapshot): void {
     const { snapshot } = message;
     this.#checkLeads(member, message, "sends a snapshot");
-    this.#oracle.checkSnapshot(
+    this.#raft.checkSnapshot(
       `The snapshot from member ${member.id}`,
       snapshot,
     );
@@ -203,7 +204,7 @@ export class MessageChecks {
     const isEmptied = member.loss?.wasInjected === true;
     if (reason === "otherMembers" && isOutsider && isEmptied) return;
     if (reason !== "removed") return this.#checkLost(member, to);
-    const { conf } = this.#oracle.committed.lastConf;
+    const { conf } = this.#raft.committed.lastConf;
     if (conf.removed.includes(to) && version <= conf.version) return;
     fail(
       "messageTruth",
@@ -227,7 +228,7 @@ export class MessageChecks {
    */
   #checkPayload(member: MemberView, { to, entries }: AppendEntries): void {
     if (entries.length === 0) return;
-    const isWitness = this.#oracle.committed.isWitness(to);
+    const isWitness = this.#raft.committed.isWitness(to);
     const wrong = isWitness ? "command" : "omitted";
     const entry = entries.find(({ type }) => type === wrong);
     if (entry === undefined) return;
@@ -244,7 +245,7 @@ export class MessageChecks {
     { term }: Message,
     action: string,
   ): LeaderLog {
-    const leadership = this.#oracle.leaderLogs.get(term);
+    const leadership = this.#raft.leaderLogs.get(term);
     if (leadership?.id === member.id) return leadership;
     return fail(
       "messageTruth",

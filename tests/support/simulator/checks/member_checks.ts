@@ -7,11 +7,11 @@ import {
   type CoreConfig,
   DEFAULT_CONFIG,
   resolveConfig,
-} from "../../core/config.ts";
-import type { Message } from "../../core/message.ts";
-import type { RawNode } from "../../core/raw_node.ts";
-import type { ReadState, Ready } from "../../core/ready.ts";
-import type { ProgressStatus } from "../../core/status.ts";
+} from "../../../../src/core/config.ts";
+import type { Message } from "../../../../src/core/message.ts";
+import type { RawNode } from "../../../../src/core/raw_node.ts";
+import type { ReadState, Ready } from "../../../../src/core/ready.ts";
+import type { ProgressStatus } from "../../../../src/core/status.ts";
 import {
   type ConfState,
   type Entry,
@@ -19,21 +19,19 @@ import {
   type LogIndex,
   type MemberId,
   type Term,
-} from "../../core/types.ts";
-import type { DefinedGroup } from "../../host/raft_group.ts";
-import type { MarkCounter } from "../base/marks.ts";
-import { fail } from "../base/violation.ts";
-import type { VirtualTime } from "../base/virtual_time.ts";
-import type { SimOptions } from "../options/options.ts";
+} from "../../../../src/core/types.ts";
+import type { MarkCounter } from "../../../../src/simulator/base/marks.ts";
+import { fail } from "../../../../src/simulator/base/violation.ts";
+import type { VirtualTime } from "../../../../src/simulator/base/virtual_time.ts";
+import type { SimOptions } from "../../../../src/simulator/options/options.ts";
 import { PromotionChecks } from "./conf_checks.ts";
-import { isQuorum } from "./conf_model.ts";
+import { isQuorum } from "../../../../src/simulator/checks/conf_model.ts";
 import { LeaderStates, WitnessChecks } from "./leader_checks.ts";
-import type { TrackedQuery } from "./copied_queries.ts";
-import type { MemberView } from "./member_view.ts";
-import type { Oracle } from "./oracle.ts";
-
-/** The public API of a group, as clients use it. */
-export type GroupHandle = DefinedGroup<unknown, unknown, TrackedQuery, unknown>;
+import type {
+  GroupHandle,
+  MemberView,
+} from "../../../../src/simulator/checks/member_view.ts";
+import type { RaftChecks } from "./raft_checks.ts";
 
 /** A member with everything that the checks of this file look at. */
 export interface CheckedMember extends MemberView {
@@ -48,13 +46,13 @@ export interface CheckedMember extends MemberView {
 export interface MemberCheckParts {
   readonly options: SimOptions;
   readonly members: readonly CheckedMember[];
-  readonly oracle: Oracle;
+  readonly raft: RaftChecks;
   readonly marks: MarkCounter;
   readonly time: VirtualTime;
 }
 
 export class MemberChecks {
-  readonly #oracle: Oracle;
+  readonly #raft: RaftChecks;
   readonly #quiescence: QuiescenceChecks;
   readonly #bounds: BoundChecks;
   readonly #leases: LeaseChecks;
@@ -63,20 +61,20 @@ export class MemberChecks {
   readonly #witnesses: WitnessChecks;
   readonly #statuses: StatusChecks;
 
-  constructor({ options, members, oracle, marks, time }: MemberCheckParts) {
+  constructor({ options, members, raft, marks, time }: MemberCheckParts) {
     const { electionTicks = DEFAULT_CONFIG.electionTicks } = options.core;
-    this.#oracle = oracle;
+    this.#raft = raft;
     this.#bounds = new BoundChecks(options, marks);
     this.#quiescence = new QuiescenceChecks(electionTicks, marks);
-    this.#leases = new LeaseChecks(members, oracle);
+    this.#leases = new LeaseChecks(members, raft);
     this.#leaderships = new QuorumContactChecks(electionTicks);
     this.#witnesses = new WitnessChecks(electionTicks, marks);
     const electionMs = electionTicks * options.clock.tickMs;
-    this.#statuses = new StatusChecks({ electionMs, marks, oracle, time });
+    this.#statuses = new StatusChecks({ electionMs, marks, raft, time });
   }
 
   stepped(member: CheckedMember, core: RawNode): void {
-    this.#oracle.observe(member, core);
+    this.#raft.observe(member, core);
     this.#leases.stepped();
     this.#statuses.stepped();
     this.#witnesses.stepped(core);
@@ -108,7 +106,7 @@ export class MemberChecks {
     if (!before.quiesced) this.#quiescence.ticked(core);
     this.stepped(member, core);
     this.#bounds.check(member, core);
-    this.#oracle.confs.ticked(member, core);
+    this.#raft.confs.ticked(member, core);
     this.#leases.ticked(member);
     this.#statuses.ticked(member, core);
     if (checkQuorum !== false) this.#leaderships.ticked(core);
@@ -117,7 +115,7 @@ export class MemberChecks {
 
   readyTaken(member: CheckedMember, core: RawNode, ready: Ready): void {
     this.#promotions.readyTaken(core, ready);
-    this.#oracle.readyTaken(member, core, ready);
+    this.#raft.readyTaken(member, core, ready);
     this.#witnesses.readyTaken(core, ready);
   }
 }
@@ -126,15 +124,15 @@ type LeaseView = Pick<CheckedMember, "id" | "core" | "holdsLease">;
 
 export class LeaseChecks {
   readonly #members: readonly LeaseView[];
-  readonly #oracle: Pick<Oracle, "committed" | "newestTerm">;
+  readonly #raft: Pick<RaftChecks, "committed" | "newestTerm">;
   #newestTerm = 0;
 
   constructor(
     members: readonly LeaseView[],
-    oracle: Pick<Oracle, "committed" | "newestTerm">,
+    raft: Pick<RaftChecks, "committed" | "newestTerm">,
   ) {
     this.#members = members;
-    this.#oracle = oracle;
+    this.#raft = raft;
   }
 
   /**
@@ -142,15 +140,15 @@ export class LeaseChecks {
    * leader.
    */
   stepped(): void {
-    if (this.#oracle.newestTerm === this.#newestTerm) return;
-    this.#newestTerm = this.#oracle.newestTerm;
+    if (this.#raft.newestTerm === this.#newestTerm) return;
+    this.#newestTerm = this.#raft.newestTerm;
     for (const member of this.#members) this.ticked(member);
   }
 
   ticked(member: LeaseView): void {
     const { core, id } = member;
     if (core?.role !== "leader" || !member.holdsLease()) return;
-    const { committed, newestTerm } = this.#oracle;
+    const { committed, newestTerm } = this.#raft;
     if (newestTerm > core.term) {
       fail(
         "leaseSafety",
@@ -388,15 +386,15 @@ interface StateAtRead {
 
 /** Checks the read indexes of one member (thesis §6.4). */
 export class ReadChecks {
-  readonly #oracle: Oracle;
+  readonly #raft: RaftChecks;
   readonly #asked = new Map<number, StateAtRead>();
 
-  constructor(oracle: Oracle) {
-    this.#oracle = oracle;
+  constructor(raft: RaftChecks) {
+    this.#raft = raft;
   }
 
   asks(context: number): void {
-    const { committed, newestTerm } = this.#oracle;
+    const { committed, newestTerm } = this.#raft;
     this.#asked.set(context, { leastIndex: committed.lastIndex, newestTerm });
   }
 
@@ -445,7 +443,7 @@ const TOLERANCE_MS = 25;
 export interface StatusCheckParts {
   /** Shortest election timeout. */
   readonly electionMs: number;
-  readonly oracle: Pick<Oracle, "committed">;
+  readonly raft: Pick<RaftChecks, "committed">;
   readonly time: Pick<VirtualTime, "now">;
   readonly marks: MarkCounter;
 }
@@ -466,7 +464,7 @@ class StatusChecks {
   }
 
   stepped(): void {
-    const { oracle: { committed }, time } = this.#parts;
+    const { raft: { committed }, time } = this.#parts;
     while (this.#committedAt.length < committed.lastIndex) {
       this.#committedAt.push(time.now);
     }
@@ -503,7 +501,7 @@ class StatusChecks {
     const known = isLeader
       ? core.commitIndex
       : this.#told.get(core) ?? Infinity;
-    const earlier = this.#parts.oracle.committed.lastIndexBefore(core.term);
+    const earlier = this.#parts.raft.committed.lastIndexBefore(core.term);
     const least = Math.max(
       isLeader ? earlier : 0,
       staleMs < this.#parts.electionMs ? 0 : Math.max(earlier, known),
