@@ -82,7 +82,7 @@ const SECTIONS: readonly Section[] = [{
   text: "Internals",
   folder: /^(?:docs\/internals|docs\/playground|bench|tests)\//,
   order:
-    "architecture terms extending protocol storage simulator hazards security-tests decisions RESULTS",
+    "architecture terms extending protocol storage simulator hazards decisions RESULTS",
 }, {
   text: "Project",
   folder: /^(?=[^/]+$)|^\.github\//,

@@ -8,7 +8,7 @@ import { assert, assertEquals } from "@std/assert";
 import { readSources, type SourceFile } from "../../../tools/module_graph.ts";
 
 const page = "docs/internals/hazards.md";
-const securityPage = "docs/internals/security-tests.md";
+const securityPage = "tests/security-tests.md";
 
 /** The start of a table row, with the anchor and the number of a hazard. */
 const row = /^\| <a id="h(\d+)"><\/a>H\1 +\|/gm;

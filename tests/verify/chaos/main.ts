@@ -3,6 +3,16 @@
  * `--network`, also cuts their connections and fills their disks. Exits with 0
  * if all checks passed and the cluster served again in time, otherwise with 1.
  *
+ * It writes self-checking values from 0 bytes to 1 MiB. It fails if a value
+ * comes back damaged, if the clients' history is not linearizable, or if
+ * recovery takes too long or too many elections. Pass `--busy` to relax the
+ * recovery limits on a loaded computer.
+ *
+ * `--network` uses an MTU of 1,500. It needs Linux with `ip`, `tc`, `unshare`,
+ * `nsenter` and permission to create namespaces. Delaying packets also needs
+ * `sch_netem`, or `vde-switch` and `vde-wirefilter`. Combining `--tls` with
+ * `--transport websocket` needs nginx and excludes `--network`.
+ *
  * @module
  */
 import { parseArgs } from "node:util";

@@ -3,6 +3,12 @@
  * Exits with 0 if no member ended or used too much memory, the leader stayed
  * the same and no acknowledged write was lost, otherwise with 1.
  *
+ * With `--growth`, it instead replaces each part of the calls in
+ * `tests/support/hostile/targets.ts` with long, repetitive and deeply nested
+ * values. It fails if four times the size takes more than nine times the CPU
+ * time, and more than 25 ms. `--only NAME` selects calls. Add a call for each
+ * new method or route.
+ *
  * @module
  */
 import { once } from "node:events";

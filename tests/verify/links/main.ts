@@ -3,6 +3,13 @@
  * arrives intact, and never causes an election. Exits with 1 if any case breaks
  * this rule.
  *
+ * Three hosts on Deno talk through relays with a round trip of 80 ms, 10 or 1
+ * Mbit/s, and a queue of 200 ms that all connections in one direction share.
+ * The step runs each case of `cases.ts` on each transport, and compares the
+ * terms, the values and the bytes at the relays. `--only` selects setups and
+ * cases. The relays lose no packets and have no congestion window. The step
+ * needs Linux and idle cores.
+ *
  * @module
  */
 import process from "node:process";

@@ -2,6 +2,20 @@
  * `deno task verify moves`: moves tenants between two clusters, with a kill or a
  * partition at each step. Exits with 1 if any case fails.
  *
+ * It runs `balsa groups move` under load between two clusters that mix all
+ * runtimes and storages. A breakpoint holds each move, cancellation or restore
+ * at one step while the command or a host is killed or cut off, or while a
+ * second command races it. A command that fails is run again. No acknowledged
+ * write may be lost or doubled, two copies must never accept writes, and no
+ * stale read may find a new group incomplete. Tasks must keep their keys, and
+ * no draft or group may be left over.
+ *
+ * `--only nginx` puts each cluster behind a round-robin nginx, with and without
+ * TLS. `--only measure` moves up to 500 MB without faults, prints how long
+ * writes pause, and allows each host 250 MB beyond the state, and the command
+ * 350 MB in all. The step needs nginx and the same tools as `deno task chaos
+ * --network`.
+ *
  * @module
  */
 import process from "node:process";

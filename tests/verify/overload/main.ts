@@ -3,6 +3,17 @@
  * group keeps serving and its members' memory stays bounded. Exits with 1 if any
  * load breaks this rule.
  *
+ * It runs each load of `loads.ts`, and random mixtures of them, against three
+ * new members with the default timing. It fails on an election, an exit, a turn
+ * of the event loop above 500 ms of CPU time, a member above 768 MiB (1 GiB in
+ * a mixture), or a failed call of an innocent client.
+ *
+ * The step needs Linux and idle cores: if a long `gap` between two turns was
+ * mostly `starved`, the computer was too busy. Add a load whenever you add a
+ * way for callers to cause work. `--only groups` writes to 1,000 groups on
+ * hosts that get 8% of a core for a minute. Some writes must always succeed,
+ * and all of them 15 s after the shortage ends.
+ *
  * @module
  */
 import process from "node:process";

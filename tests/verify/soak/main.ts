@@ -5,6 +5,18 @@
  * backup. A seed repeats the faults, but not their timing. The log and the data
  * stay in `dist/soak`.
  *
+ * By default, it runs for an hour, with remote clients, timers and scheduled
+ * backups, under kills, partitions, replaced disks, a good release and a
+ * refused one. No job may be lost or applied twice. It needs the same tools as
+ * `deno task chaos --network`.
+ *
+ * One member is never restarted. Its memory, open files and disk use must stay
+ * level from the third quarter of the run to the fourth, within the margins in
+ * `resources.ts`. Its heap is measured without compiled code, which counts only
+ * toward its resident memory. The build lowers the limits of the log, sessions
+ * and idempotency keys so that they fill up early. A run of less than an hour
+ * prints these levels without checking them.
+ *
  * @module
  */
 import {

@@ -3,6 +3,19 @@
  * makes progress while the links of one member fail in part. Exits with 1 if a
  * case misses a limit, or a history is not linearizable.
  *
+ * The links of the leader or of a follower fail in these ways: packets above an
+ * MTU of 1,450 vanish, established connections go silent, only the data or the
+ * control connection does, or only one direction fails. Writes of 2 to 8 kB
+ * through each healthy member must resume for good within 10 s, or 3 s if
+ * heartbeats stop too and new connections pass. A fault at a follower must
+ * cause no election and no gap above 1 s. The faulty member has 11 s to serve
+ * again or to stop being ready, and with the small MTU, to report
+ * `linkStalled`.
+ *
+ * The step checks the history as `chaos` does, and prints the longest outage of
+ * each kind. `--only` selects the setups, faults and roles of `setups.ts`. It
+ * needs the same tools as `deno task chaos --network`, and idle cores.
+ *
  * @module
  */
 import { writeFileSync } from "node:fs";
