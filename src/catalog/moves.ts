@@ -304,7 +304,7 @@ export class Moves implements MoveSteps {
     return await this.#spreadEnd(name, plan, wait);
   }
 
-  /** Marks the move as canceled. `revivals.ts` then makes its group serve again. */
+  /** Marks the move as canceled. `rollbacks.ts` then makes its group serve again. */
   async cancel(name: string, plan: MovePlan): Promise<null> {
     const wait = await this.#beginChange(name);
     await this.#steps.run(wait, decideCancel, name, plan);

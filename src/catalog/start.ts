@@ -30,7 +30,7 @@ import {
   type LocalGroupsOptions,
 } from "./reconcile/local_groups.ts";
 import { addResponders } from "./responders.ts";
-import { runRevivals } from "./revivals.ts";
+import { runRollbacks } from "./rollbacks.ts";
 import type { Catalog, CatalogOptions } from "./types.ts";
 
 const { group: _, ...OWN_GROUP_OPTIONS } = GROUP_OPTIONS;
@@ -168,7 +168,7 @@ function assemble(
   addResponders(groups, moves);
   const started: HostCatalog = { catalog, groups, moves };
   host.directory.publish(started);
-  void runRevivals(steps);
+  void runRollbacks(steps);
   groups.run(resolve).catch((error) => {
     // An unreadable record has already stopped the member.
     if (!isRaftError(error, "unsupportedFormat")) throw error;

@@ -40,14 +40,14 @@ export function upgradeCatalogRecord(record: unknown): unknown {
 
 /**
  * Returns the catalog's key that marks a group number as issued. Format 1 wrote it
- * together with the group's entry, and recorded no fates: a marked group has ended
+ * together with the group's entry, and recorded no end reasons: a marked group has ended
  * once its entry is gone.
  */
 export function issuedKey(group: GroupId): string {
   return `issued/${group}`;
 }
 
-/** Returns the fate of a marked group that has ended. Only a canceled draft has a value. */
-export function fateOfIssued(mark: Uint8Array): "abandoned" | "deleted" {
+/** Returns the end reason of a marked group that has ended. Only a canceled draft has a value. */
+export function endReasonOfIssued(mark: Uint8Array): "abandoned" | "deleted" {
   return mark.length > 0 ? "abandoned" : "deleted";
 }

@@ -163,7 +163,7 @@ function applySteps(
   steps: readonly ConfChangeStep[],
 ): ConfMisfit | undefined {
   for (const step of steps) {
-    // Skip cancelled steps. The etcd library marks them with the id 0.
+    // Skip canceled steps. The etcd library marks them with the id 0.
     if (step.id === 0) continue;
     applyStep(draft, step);
     if (step.type === "remove" || !isMember(draft, step.id)) continue;

@@ -143,7 +143,7 @@ export class BodyReader {
     take: (chunk: Uint8Array, position: { isLast: boolean }) => void,
   ): Promise<void> {
     if (body === null) return;
-    // The reader is never cancelled, because that would close the connection
+    // The reader is never canceled, because that would close the connection
     // before the client has received its error.
     const reader = body.getReader();
     const upload: Upload = {

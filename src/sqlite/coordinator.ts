@@ -1,5 +1,5 @@
 /**
- * Both ends of the requests that a writer sends to the leader: claiming a turn,
+ * Both ends of the requests that a writer sends to the leader: claiming the lock,
  * renewing it, and forwarding calls. Each may be lost or duplicated.
  *
  * @module
@@ -18,7 +18,7 @@ import type { Part } from "../codec/sqlite_format.ts";
 import type { SqliteMachine } from "./machine.ts";
 import type { SqlOutcome } from "./sql_error.ts";
 import type { Statement } from "./statements.ts";
-import { Turns } from "./turns.ts";
+import { WriteLock } from "./write_lock.ts";
 import type { SqlValue } from "./types.ts";
 
 export type SqliteGroup = RaftGroup<
@@ -66,7 +66,7 @@ export class Coordinator {
   readonly #group: SqliteGroup;
   readonly #machine: SqliteMachine;
   readonly #clock: Clock;
-  readonly #turns: Turns;
+  readonly #lock: WriteLock;
   readonly #requestName: string;
   #leader: number | null = null;
   /** Wakes the writer, which waits for one thing at a time. */
@@ -85,11 +85,11 @@ export class Coordinator {
     this.#group = group;
     this.#machine = machine;
     this.#clock = clock;
-    this.#turns = new Turns(clock);
+    this.#lock = new WriteLock(clock);
     this.#requestName = `sqlite-${group.group}`;
     machine.onApplied = (part, isAccepted) => {
-      if (part && isAccepted && !part.commit) this.#turns.extend(part.member);
-      else if (part) this.#turns.end(part.member);
+      if (part && isAccepted && !part.commit) this.#lock.extend(part.member);
+      else if (part) this.#lock.end(part.member);
       this.#wake();
     };
     const unregister = group.host.respond(this.#requestName, async (data) => {
@@ -97,7 +97,7 @@ export class Coordinator {
       const request = parseWith(REQUEST, decodeCbor(bytes));
       if (!this.isLeader) return null;
       if ("renews" in request) {
-        this.#turns.extend(request.renews);
+        this.#lock.extend(request.renews);
         return null;
       }
       const version = "turnMs" in request
@@ -114,21 +114,21 @@ export class Coordinator {
     return this.#leader === this.#group.id;
   }
 
-  /** Runs `work` in this member's turn. Skips it if the claim must be repeated. */
-  async inTurn(turnMs: number, work: () => Promise<void>): Promise<void> {
+  /** Runs `work` with the write lock. Skips it if the claim must be repeated. */
+  async withLock(holdMs: number, work: () => Promise<void>): Promise<void> {
     const [member, clock] = [this.#group.id, this.#clock];
     const onTick = () => {
-      if (this.isLeader) this.#turns.extend(member);
+      if (this.isLeader) this.#lock.extend(member);
       else this.#send({ renews: member }, noop);
     };
     const renewals = new Ticker({ clock, tickMs: RENEW_MS, onTick }).start();
     try {
       // The wait is limited, because read-only transactions run between claims.
       const isGranted = this.isLeader
-        ? await within(this.#grant(member, turnMs), RESPONSE_TIMEOUT_MS, {
+        ? await within(this.#grant(member, holdMs), RESPONSE_TIMEOUT_MS, {
           clock,
         }).catch(() => null) !== null
-        : await this.#ask({ member, turnMs }, () => false);
+        : await this.#ask({ member, turnMs: holdMs }, () => false);
       if (isGranted) await work();
     } finally {
       renewals.stop();
@@ -176,19 +176,19 @@ export class Coordinator {
       .then(receive, noop);
   }
 
-  async #grant(member: number, turnMs: number): Promise<number | null> {
+  async #grant(member: number, holdMs: number): Promise<number | null> {
     // A follower can apply its write before the leader does. Its next claim
-    // would then start another member's turn at the older version.
+    // would then grant the lock to another member at the older version.
     const { appliedIndex, commitIndex } = this.#group.status();
     if (appliedIndex < commitIndex) await this.#group.barrier().catch(noop);
     if (!this.isLeader) return null;
-    const isGranted = await this.#turns.claim(member, turnMs) === "granted";
+    const isGranted = await this.#lock.claim(member, holdMs) === "granted";
     return isGranted ? this.#machine.summary.version : null;
   }
 
   async #followLeader(): Promise<void> {
     const follow = (leader: number | null) => {
-      if (leader !== this.#leader) this.#turns.clear();
+      if (leader !== this.#leader) this.#lock.clear();
       this.#leader = leader;
       this.#wake();
     };

@@ -56,8 +56,8 @@ export { SqlError } from "./sql_error.ts";
 export type * from "./types.ts";
 
 const MAX_PART_BYTES = 512 << 10;
-/** How long writes wait for a member that has died during its turn. */
-const TURN_MS = 1_000;
+/** How long writes wait for a member that has died while it held the lock. */
+const HOLD_MS = 1_000;
 
 // `startMember` checks all other options.
 const OPTIONS = z.object({
@@ -139,7 +139,7 @@ export async function openDatabase(
   const db = runDetached(() =>
     createDatabase(group, machine, {
       clock,
-      turnMs: scaleToElections(TURN_MS, group),
+      holdMs: scaleToElections(HOLD_MS, group),
       timeoutMs: limits?.timeoutMs ?? 10_000,
       partBytes: Math.min(MAX_PART_BYTES, (entryBytes ?? Infinity) / 4),
     })

@@ -8,7 +8,7 @@
  * outdated state.
  *
  * A follower forwards its statements to the leader, because one round for all
- * members is several times faster than taking turns.
+ * members is several times faster than passing the write lock around.
  *
  * @module
  */
@@ -52,8 +52,8 @@ import {
 } from "./write_queue.ts";
 
 export interface WriterSettings extends ReaderSettings {
-  /** How long a turn lasts after its last renewal. */
-  readonly turnMs: number;
+  /** How long the write lock lasts after its last renewal. */
+  readonly holdMs: number;
   /** Size limit per entry, applied separately to blocks and to results. */
   readonly partBytes: number;
 }
@@ -79,7 +79,7 @@ export class Writer {
   /** True while a slow read-only transaction occupies the scratch copy. */
   #declinesBatches = false;
   /** Grows while renewals arrive too late, as from a process that blocks. */
-  #extraTurnMs = 0;
+  #extraHoldMs = 0;
   #isRunning = false;
 
   constructor(
@@ -158,12 +158,12 @@ export class Writer {
     const { scratch } = this.#machine;
     // The first copy of a large database is no reason to hold up the others.
     await scratch.use(noop);
-    const turnMs = this.#settings.turnMs + this.#extraTurnMs;
-    await this.#coordinator.inTurn(turnMs, async () => {
+    const holdMs = this.#settings.holdMs + this.#extraHoldMs;
+    await this.#coordinator.withLock(holdMs, async () => {
       const startedAt = this.#clock.now();
       const isAccepted = await scratch.use(() => this.#round());
       const roundMs = this.#clock.now() - startedAt;
-      this.#extraTurnMs = isAccepted || !scratch.version ? 0 : 2 * roundMs;
+      this.#extraHoldMs = isAccepted || !scratch.version ? 0 : 2 * roundMs;
       if (!isAccepted) this.#failUnrepeatable();
       this.queue.outcomes.clear();
     });
@@ -172,7 +172,7 @@ export class Writer {
   /** Read-only transactions have passed a barrier, so they need no round. */
   async #runReadOnly(): Promise<void> {
     const hasTime = startSlice(() => this.#clock.now());
-    // Members that get no receipt take turns instead.
+    // Members that get no receipt take the write lock instead.
     const decline = () => {
       this.#declinesBatches = true;
       this.#respond();
@@ -405,7 +405,7 @@ export class Writer {
     for (const call of this.queue.outcomes.keys()) {
       if (call.options.retry !== false) continue;
       const why =
-        "this member lost its turn during the transaction. Run it again";
+        "this member lost the write lock during the transaction. Run it again";
       call.settle({ error: notWritten("writeConflict", why) });
     }
   }

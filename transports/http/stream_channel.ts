@@ -113,7 +113,7 @@ export class StreamChannel implements ByteChannel {
     try {
       this.#sink?.close();
     } catch {
-      // The client has already cancelled the response.
+      // The client has already canceled the response.
     }
     this.#respond(new Response(null, { status: 408 }));
     this.#pulled?.();

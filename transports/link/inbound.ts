@@ -39,7 +39,7 @@ const MAX_SILENT_SWEEPS = 2;
 /**
  * The share of the connections and of the receive memory that one host may use.
  */
-const HOST_SHARE = 1 / 4;
+const HOST_RATIO = 1 / 4;
 /**
  * Lower bound on the per-host connection limit. It leaves room for the dead
  * connections that linger on a flapping network.
@@ -302,7 +302,7 @@ export class Inbound {
     const others = [...this.#open].filter((other) =>
       other.address !== undefined && hostOf(other.address) === host
     );
-    const most = Math.max(MIN_PER_HOST, config.maxInbound * HOST_SHARE);
+    const most = Math.max(MIN_PER_HOST, config.maxInbound * HOST_RATIO);
     if (others.length >= most) {
       return refuse({
         code: "tooManyConnections",
@@ -311,7 +311,7 @@ export class Inbound {
     }
     const bytes = Math.max(
       config.maxFrameBytes,
-      config.maxReceiveBytes * HOST_SHARE,
+      config.maxReceiveBytes * HOST_RATIO,
     );
     connection.address = address;
     connection.reader.budget = others[0]?.reader.budget ??

@@ -56,7 +56,7 @@ const LATE_PINGS = 3;
  * The share of `maxMissedPings` after which a connection may be replaced early.
  * With very frequent pings, being late can still be mere jitter.
  */
-const SILENT_SHARE = 1 / 8;
+const SILENT_RATIO = 1 / 8;
 /** Without `idleMs`, a connection counts as unused after this long. */
 export const UNUSED_MS = 10_000;
 
@@ -483,7 +483,7 @@ export class OutboundConnection {
       this.suspect("late responses to pings");
     }
     const isSilent = !this.isResponding &&
-      this.#missedPings >= SILENT_SHARE * maxMissedPings;
+      this.#missedPings >= SILENT_RATIO * maxMissedPings;
     if (isSilent) this.#events.onSilence?.();
     this.#missedPings++;
     this.#isPingDue = true;
@@ -501,7 +501,7 @@ export class OutboundConnection {
     this.#isPingDue = false;
     const taken = this.#isHoldingData
       ? this.#queue.takeUrgent()
-      : this.#queue.takeShares();
+      : this.#queue.takeBatch();
     for (const envelopes of taken) {
       // Track only frames with entries, because only their loss keeps a leader
       // from committing. A proposal that is too large must fail alone, instead

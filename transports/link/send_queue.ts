@@ -11,8 +11,8 @@ import {
 import type { Envelope } from "../../src/contracts/transport.ts";
 import type { GroupId } from "../../src/core/types.ts";
 
-/** A group's share of one write ends with the message that reaches this size. */
-const SHARE_BYTES = 64 << 10;
+/** A group's part of a batch ends with the message that reaches this size. */
+const BATCH_BYTES = 64 << 10;
 
 type QueuedFrame = readonly Envelope[];
 
@@ -46,16 +46,16 @@ export class SendQueue {
    * Removes the oldest messages of each group, so that one group's backlog does not
    * hold up the others (H110).
    */
-  takeShares(): QueuedFrame[] {
-    if (this.#bytes <= SHARE_BYTES) {
+  takeBatch(): QueuedFrame[] {
+    if (this.#bytes <= BATCH_BYTES) {
       this.#bytes = 0;
       return this.#frames.splice(0);
     }
-    const shares = new Map<GroupId, number>();
+    const sizes = new Map<GroupId, number>();
     return this.#take((envelope) => {
-      const bytes = shares.get(envelope.group) ?? 0;
-      shares.set(envelope.group, bytes + envelopeBytes(envelope));
-      return bytes < SHARE_BYTES;
+      const bytes = sizes.get(envelope.group) ?? 0;
+      sizes.set(envelope.group, bytes + envelopeBytes(envelope));
+      return bytes < BATCH_BYTES;
     });
   }
 

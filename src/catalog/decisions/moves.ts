@@ -130,9 +130,9 @@ function findVerdict(
     return draft === undefined ? "awaited" : "restoring";
   }
   if (group === draft) return "restoring";
-  const [entry, fate] = [list.all.get(name), list.fateOf(group)];
+  const [entry, endReason] = [list.all.get(name), list.endReasonOf(group)];
   const isServed = entry?.stage === "active" && entry.group === group;
-  return isServed || fate === "replaced" || fate === "moved"
+  return isServed || endReason === "replaced" || endReason === "moved"
     ? "arrived"
     : "unknown";
 }
@@ -176,14 +176,14 @@ export function decideFinish(
 ): CallStep<null> {
   const entry = findMoving(list, name, plan);
   if (entry && !committed) return commit(finishMove(entry, plan.to));
-  if (list.fateOf(plan.group) === "moved") return done(null);
+  if (list.endReasonOf(plan.group) === "moved") return done(null);
   return refuse(
     "conflict",
     `"${plan.to}" serves it, but the source has canceled the move by force, or has lost it in a recovery. Both clusters may accept writes, so delete the group in one of them`,
   );
 }
 
-/** Marks a move as canceled, after which the hosts revive its group. */
+/** Marks a move as canceled, after which the hosts roll it back. */
 export function decideCancel(
   { committed, list }: CallState,
   name: string,
@@ -196,15 +196,15 @@ export function decideCancel(
     const reason = "the move is canceled, but the group stays fenced";
     return refuse("conflict", `${reason}. ${describeUnclaimed(unclaimed)}`);
   }
-  if (list.fateOf(plan.group) !== "moved") return done(null);
+  if (list.endReasonOf(plan.group) !== "moved") return done(null);
   return refuse("conflict", "another call has finished the move");
 }
 
 /**
  * Returns an entry's move if it is canceled, and no host is restoring its group.
- * An unclaimed copy may be an earlier revival, which has had writes since.
+ * An unclaimed copy may come from an earlier rollback, and have had writes since.
  */
-export function findRevival(
+export function findRollback(
   list: Entries,
   entry: CatalogEntry,
 ): MovePlan | undefined {

@@ -40,7 +40,7 @@ export type RestorePurpose =
   /** The destination of a move receives the group that the move has fenced. */
   | { readonly kind: "arrival"; readonly move: MovePlan }
   /** The source of a canceled move replaces the fenced group with its copy. */
-  | { readonly kind: "revival"; readonly move: MovePlan };
+  | { readonly kind: "rollback"; readonly move: MovePlan };
 
 /** One attempt at a restore. `group` is the number of its draft. */
 export type Restore = RestorePurpose & {
@@ -50,7 +50,7 @@ export type Restore = RestorePurpose & {
 
 /** Returns true for the kinds that take the place of an existing group. */
 export function isReplacing({ kind }: RestorePurpose): boolean {
-  return kind === "replace" || kind === "revival";
+  return kind === "replace" || kind === "rollback";
 }
 
 /** Returns true while another call creates, restores or deletes a name. */
@@ -70,7 +70,7 @@ export function decideDraft(
   if (committed || isBusy(list, name)) return done(undefined);
   const old = list.all.get(name);
   const isArriving = restore.kind === "arrival";
-  const mayHaveMoved = isArriving || restore.kind === "revival" ||
+  const mayHaveMoved = isArriving || restore.kind === "rollback" ||
     restore.isForced;
   const stage = { stage: "restoring", builder, group } as const;
   return refuseIfMoved(mayHaveMoved ? undefined : list.movedTo(name)) ??
@@ -100,8 +100,8 @@ function checkOld(restore: Restore, old?: GroupId): CallRefusal | undefined {
       return undefined;
     case "arrival":
       return refuseExisting();
-    case "revival":
-      // Another host may have revived the group, which has had writes since.
+    case "rollback":
+      // Another host may have finished the rollback, and accepted writes since.
       return old === restore.move.group ? undefined : refuseExisting();
   }
 }
@@ -154,7 +154,7 @@ function findOwnDraft(
 }
 
 function refuseCanceled(list: Entries, { group }: Restore): CallRefusal {
-  return list.fateOf(group) === "abandoned"
+  return list.endReasonOf(group) === "abandoned"
     ? refuse(
       "unreachable",
       "The catalog's leader has canceled the restore, because this host did not respond",

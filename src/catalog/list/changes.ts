@@ -20,8 +20,8 @@ import {
   DELETIONS,
   type Draft,
   draftOf,
-  type Fate,
-  FATES,
+  END_REASONS,
+  type EndReason,
   hashOf,
   ISSUED_ABOVE,
   type KeyedCall,
@@ -108,7 +108,7 @@ export function abandonment(entry: CatalogEntry): KvCommand {
     if: [{ key: DELETIONS + name, revision }],
     then: [
       store(DELETIONS + name, { isForced: true }),
-      ...recordFate(entry, "deleted"),
+      ...recordEndReason(entry, "deleted"),
     ],
   };
 }
@@ -130,8 +130,8 @@ export function removal(
       { type: "delete", key: DELETIONS + name },
       drop(name),
       drop(draftOf(name)),
-      ...recordFate(entry, "deleted"),
-      ...recordFate(draft, "deleted"),
+      ...recordEndReason(entry, "deleted"),
+      ...recordEndReason(draft, "deleted"),
     ],
   };
 }
@@ -146,7 +146,7 @@ export function attempt(
 ): KvCommand {
   const group = ISSUED_ABOVE + entry.revision;
   return ifUnchanged(entry, [
-    ...recordFate(entry, "abandoned"),
+    ...recordEndReason(entry, "abandoned"),
     put(entry.name, { stage: "bootstrapping", group, members }),
   ]);
 }
@@ -157,7 +157,7 @@ export function attempt(
  */
 export function withdrawal(entry: CatalogEntry): KvCommand {
   return ifUnchanged(entry, [
-    ...recordFate(entry, "abandoned"),
+    ...recordEndReason(entry, "abandoned"),
     drop(entry.name),
   ]);
 }
@@ -183,7 +183,7 @@ export function rescue(
     type: "txn",
     then: [
       put(NUMBER_PREFIX + group, { stage: "unclaimed", group, owner }),
-      { type: "delete", key: FATES + group },
+      { type: "delete", key: END_REASONS + group },
       ...isUnfinished ? [ifUnchanged(entry, [drop(owner)])] : [],
     ],
   };
@@ -289,7 +289,7 @@ export function finishMove(entry: ActiveEntry, to: string): KvTxn {
     drop(name),
     { type: "delete", key: MOVING + name },
     store(MOVED + hashOf(name), to),
-    ...recordFate(entry, "moved"),
+    ...recordEndReason(entry, "moved"),
   ]);
 }
 
@@ -314,7 +314,7 @@ export function promotion(
   const name = publicName(draft.name);
   return ifUnchanged(draft, [
     drop(draft.name),
-    ...recordFate(old, "replaced"),
+    ...recordEndReason(old, "replaced"),
     put(name, { stage: "active", group, isRestored: true }),
     // The key outlives the group, so it must not reveal an erased tenant's name.
     store(TERMS + hashOf(name), firstTerm),
@@ -326,18 +326,21 @@ export function promotion(
 }
 
 /** Removes a draft, and the reservation that was made with it. */
-export function cancellation(draft: Draft, fate: Fate): KvTxn {
+export function cancellation(draft: Draft, endReason: EndReason): KvTxn {
   const name = publicName(draft.name);
   return ifUnchanged(draft, [
     drop(draft.name),
     ifUnchanged({ name, revision: draft.created }, [drop(name)]),
-    ...recordFate(draft, fate),
+    ...recordEndReason(draft, endReason),
   ]);
 }
 
-function recordFate(entry: CatalogEntry | undefined, fate: Fate) {
+function recordEndReason(
+  entry: CatalogEntry | undefined,
+  endReason: EndReason,
+) {
   const group = entry?.stage === "orphaned" ? undefined : numberOf(entry);
-  return group === undefined ? [] : [store(FATES + group, fate)];
+  return group === undefined ? [] : [store(END_REASONS + group, endReason)];
 }
 
 /** Runs `then` unless the entry has changed, or its name is being deleted. */

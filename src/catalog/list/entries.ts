@@ -18,7 +18,7 @@
  * A group that is moving to another cluster stays active, with its `MovePlan` in
  * the entry. `moves.ts` describes that protocol.
  *
- * The transaction that ends a group also records its `Fate` under its number.
+ * The transaction that ends a group also records its `EndReason` under its number.
  * Hosts delete data only on such a record, and never because the list omits a
  * group: the list may be an old version, or may have lost entries in a recovery.
  * A recovery lists the data that it finds without an entry as *unclaimed*.
@@ -45,7 +45,7 @@ export const ISSUED_ABOVE: GroupId = 1_000_000;
 export const NAMES = `${CATALOG_PREFIX}names/`;
 export const NAMES_END = `${CATALOG_PREFIX}names0`;
 export const DELETIONS = `${CATALOG_PREFIX}deletions/`;
-export const FATES = `${CATALOG_PREFIX}fates/`;
+export const END_REASONS = `${CATALOG_PREFIX}fates/`;
 /** Marks each moving name, so that a deletion is refused without reading its entry. */
 export const MOVING = `${CATALOG_PREFIX}moving/`;
 /** The deployment to which each name has moved, until the name is used again. */
@@ -147,7 +147,7 @@ type DeletionStage =
 
 export const DELETION = z.strictObject({ isForced: z.boolean() });
 
-export const FATE = z.enum([
+export const END_REASON = z.enum([
   "deleted",
   "replaced",
   "moved",
@@ -159,7 +159,7 @@ export const FATE = z.enum([
  * Why a group has ended. One that never served is `canceled` by an operator, or
  * `abandoned` by the hosts.
  */
-export type Fate = z.infer<typeof FATE>;
+export type EndReason = z.infer<typeof END_REASON>;
 
 export const RECEIPT = z.strictObject({
   call: z.string(),
@@ -167,12 +167,13 @@ export const RECEIPT = z.strictObject({
 });
 
 /**
- * Returns true for the fate of a group that has served. The other fates may be
- * wrong after a forced recovery, which also commits what a deposed leader has
+ * Returns true for the end reason of a group that has served. The others may
+ * be wrong after a forced recovery, which also commits what a deposed leader has
  * proposed. Such a recovery withdraws them.
  */
-export function isFinal(fate: Fate | undefined): boolean {
-  return fate === "deleted" || fate === "replaced" || fate === "moved";
+export function isFinal(endReason: EndReason | undefined): boolean {
+  return endReason === "deleted" || endReason === "replaced" ||
+    endReason === "moved";
 }
 
 /** A call with an idempotency key. */
@@ -194,7 +195,7 @@ export type CatalogReceipt = z.infer<typeof RECEIPT> & {
 
 /**
  * A draft that was begun before the cluster was recovered. It may have been
- * promoted by an entry that is lost, so its group must not get a fate.
+ * promoted by an entry that is lost, so its group must not get an end reason.
  */
 type OrphanedStage = { readonly stage: "orphaned"; readonly former: GroupId };
 

@@ -6,7 +6,7 @@
 import * as z from "zod/mini";
 import { decodeCbor } from "../../codec/cbor.ts";
 import {
-  fateOfIssued,
+  endReasonOfIssued,
   issuedKey,
   upgradeCatalogRecord,
 } from "../../codec/format_1.ts";
@@ -26,9 +26,9 @@ import {
   type CatalogReceipt,
   DELETION,
   DELETIONS,
-  FATE,
-  type Fate,
-  FATES,
+  END_REASON,
+  END_REASONS,
+  type EndReason,
   firstLiveReceipt,
   groupOf,
   hashOf,
@@ -134,9 +134,9 @@ export class Entries {
   }
 
   /** Returns why a group has ended, if it has. Numbers are never reused. */
-  fateOf(group: GroupId): Fate | undefined {
-    const item = this.#itemAt(FATES + group);
-    if (item) return this.#parse(FATE, item);
+  endReasonOf(group: GroupId): EndReason | undefined {
+    const item = this.#itemAt(END_REASONS + group);
+    if (item) return this.#parse(END_REASON, item);
     const mark = this.#itemAt(CATALOG_PREFIX + issuedKey(group));
     if (mark === null) return undefined;
     // A view that has stopped advancing may be missing the group's entry.
@@ -145,7 +145,7 @@ export class Entries {
       const kept = entry.stage === "orphaned" ? entry.former : groupOf(entry);
       if (kept === group) return undefined;
     }
-    return fateOfIssued(mark.value);
+    return endReasonOfIssued(mark.value);
   }
 
   /**
@@ -159,7 +159,7 @@ export class Entries {
       entry.stage === "bootstrapping" && this.predatesRecovery(entry);
     return isUnfinished && !this.all.has(NUMBER_PREFIX + group) &&
       this.#itemAt(CATALOG_PREFIX + issuedKey(group)) !== null &&
-      this.fateOf(group) === undefined;
+      this.endReasonOf(group) === undefined;
   }
 
   /** Returns the entries of the unclaimed groups: all, or those of one name. */
@@ -294,6 +294,6 @@ export class Entries {
 
 /** Returns true if a catalog has ever stored a group in this machine. */
 export function holdsCatalog(machine: KvMachine): boolean {
-  const [any] = machine.entries({ key: FATES, end: NAMES_END });
+  const [any] = machine.entries({ key: END_REASONS, end: NAMES_END });
   return any !== undefined;
 }

@@ -516,14 +516,14 @@ export class LocalGroups {
       host.hasGroup(group),
       this.#steps.all.has(group),
     ];
-    // A fate of a later release stops the catalog, so read only those that matter.
-    const needsFate = entry === undefined && (hasData || hasStep);
+    // An unknown end reason stops the catalog, so read only those that matter.
+    const needsEndReason = entry === undefined && (hasData || hasStep);
     const action = nextAction({
       id: catalog.id,
       isWitness: this.#witnessList !== undefined,
       isCurrent: this.#witnessList?.isCurrent ?? this.#isCurrent,
       entry,
-      fate: needsFate ? this.list.fateOf(group) : undefined,
+      endReason: needsEndReason ? this.list.endReasonOf(group) : undefined,
       isEnding: !entry && known.has(group),
       hasData,
       hasStep,
@@ -601,13 +601,13 @@ export class LocalGroups {
   }
 
   #logDeletion(group: GroupId): void {
-    const fate = this.list.fateOf(group);
-    if (fate === undefined) return;
+    const endReason = this.list.endReasonOf(group);
+    if (endReason === undefined) return;
     const log = logOf(this.options.host);
     const name = this.options.host.directory.nameOf(group);
     const subject = name ? `${JSON.stringify(name)} (${group})` : group;
     const line =
-      `${log.subject} removed the data of group ${subject}, which the catalog records as ${fate}`;
+      `${log.subject} removed the data of group ${subject}, which the catalog records as ${endReason}`;
     log.write("info", "deletion", line, { fields: { group } });
   }
 

@@ -7,7 +7,7 @@
 import type { MemberAddress, MemberId } from "../../core/types.ts";
 import {
   type CatalogEntry,
-  type Fate,
+  type EndReason,
   isFinal,
   isPermanent,
   ownerOf,
@@ -23,7 +23,7 @@ export interface LocalState {
   /** `undefined` if no entry lets the group run. */
   readonly entry: CatalogEntry | undefined;
   /** Set only for a group without an entry that has data or a step here. */
-  readonly fate: Fate | undefined;
+  readonly endReason: EndReason | undefined;
   /** True if an entry still has the number of a group that must not run. */
   readonly isEnding: boolean;
   readonly hasData: boolean;
@@ -94,14 +94,14 @@ function nextForUnstarted(entry: CatalogEntry, state: LocalState): GroupAction {
   return isCurrent || hasData ? start : WAIT;
 }
 
-/** Data is deleted only if the catalog records the fate of its group. */
+/** Data is deleted only if the catalog records the end reason of its group. */
 function nextForUnlisted(state: LocalState): GroupAction {
-  const { fate, hasData, hasStep, isCurrent, isEnding, isWitness } = state;
+  const { endReason, hasData, hasStep, isCurrent, isEnding, isWitness } = state;
   if (state.isBuilding) return WAIT;
   if (!hasData && !hasStep) return { type: "settle" };
-  if (isFinal(fate)) return { type: "delete" };
+  if (isFinal(endReason)) return { type: "delete" };
   if (!isCurrent) return WAIT;
   // A witness has no data from which a lost group could be recovered.
-  if (fate !== undefined || isWitness) return { type: "delete" };
+  if (endReason !== undefined || isWitness) return { type: "delete" };
   return hasData && !isEnding ? { type: "report" } : WAIT;
 }

@@ -73,7 +73,7 @@ export class StepProblems {
     );
   }
 
-  /** Reports data that has neither an entry nor a fate. */
+  /** Reports data that has neither an entry nor an end reason. */
   reportUnlisted(group: GroupId, isOngoing: IsOngoing): void {
     const message =
       `Keeping the data of group ${group}, because the catalog neither lists it nor records its deletion`;

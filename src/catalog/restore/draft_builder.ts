@@ -170,7 +170,7 @@ export class DraftBuilder {
       (version ?? stored) < stored
     );
     // A canceled move only brings back the state that these hosts already had.
-    if (outdated !== undefined && this.#request.kind !== "revival") {
+    if (outdated !== undefined && this.#request.kind !== "rollback") {
       throw new RaftError(
         "unsupportedFormat",
         `The backup has version ${stored} of the machine, but member ${outdated.id} runs version ${outdated.version}`,
@@ -265,7 +265,7 @@ export class DraftBuilder {
     const { id } = this.#groups.options.catalog;
     checkManifest(manifest);
     const { chunks, section } = await liftFence(reader.chunks(), name);
-    const isMove = kind === "arrival" || kind === "revival";
+    const isMove = kind === "arrival" || kind === "rollback";
     if (
       isMove &&
       (section.fence !== "move" || manifest.group !== request.move.group)

@@ -20,7 +20,7 @@
 import { RaftError } from "../../contracts/errors.ts";
 import type { EntryChunk, Speculation } from "../../rsm/speculation.ts";
 import { incompatibleError } from "../../rsm/versions.ts";
-import type { Lane } from "../limits/turn_budget.ts";
+import type { WorkQueue } from "../limits/turn_budget.ts";
 import type { MemberParts } from "./parts.ts";
 import type { Upgrades } from "./upgrades.ts";
 
@@ -64,8 +64,8 @@ export class Executor {
   }
 
   /** Must precede each submission. False if it has to wait for another turn. */
-  admit(lane: Lane): boolean {
-    return !this.isActive || this.#parts.engine.budget.admit(lane);
+  admit(queue: WorkQueue): boolean {
+    return !this.isActive || this.#parts.engine.budget.admit(queue);
   }
 
   /**

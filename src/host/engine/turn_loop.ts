@@ -176,8 +176,8 @@ export class TurnLoop {
     this.#acknowledge(now);
     const activeCount = this.#marked.length + this.#skippedCount;
     const maxSettled = Math.max(MAX_SETTLED_PER_TURN, activeCount);
-    // Each group has its own budget lane for new commands, but all groups share
-    // one lane for applying. If that lane has missed a turn, it goes first.
+    // Each group has its own budget queue for new commands, but all groups share
+    // one queue for applying. If that queue has missed a turn, it goes first.
     // Otherwise, new commands would use up the budget and few would finish.
     const appliesFirst = this.#isApplyOverdue && ticks.isCrowded;
     if (appliesFirst) {

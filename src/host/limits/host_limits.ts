@@ -12,9 +12,9 @@
 import { MAX_INDEX_MS } from "../../codec/batch.ts";
 import type { Transport } from "../../contracts/transport.ts";
 import type { Clock } from "../../util/clock.ts";
-import { BulkLane } from "./bulk_lane.ts";
+import { SnapshotQueue } from "./snapshot_queue.ts";
 import { GroupSlots } from "./group_slots.ts";
-import { HostBacklog } from "./host_shedder.ts";
+import { HostBacklog } from "./host_backlog.ts";
 import { createSharedLimits, type SharedLimits } from "./shared_limits.ts";
 import type { StateMemory } from "./state_memory.ts";
 
@@ -46,7 +46,7 @@ export class HostLimits {
   readonly writeBacklog: HostBacklog = new HostBacklog();
   readonly readBacklog: HostBacklog = new HostBacklog();
   /** The snapshots that are being taken or sent. */
-  readonly bulk: BulkLane;
+  readonly bulk: SnapshotQueue;
   /** The steps of migrations that are in flight. */
   readonly rewriteSlots: GroupSlots;
   /**
@@ -66,7 +66,7 @@ export class HostLimits {
       requestTurn();
     });
     this.memory = options.memory;
-    this.bulk = new BulkLane(options.transport, clock);
+    this.bulk = new SnapshotQueue(options.transport, clock);
     this.rewriteSlots = new GroupSlots(clock, MAX_REWRITING);
     this.minSessionMs = options.minSessionMs ?? MAX_INDEX_MS;
   }

@@ -22,7 +22,7 @@ export const MIN_TIMEOUT_MS = 1_000;
  * Maximum expected wait, as a fraction of a call's timeout. It is well below
  * two thirds, the time left to renew a lease whose TTL equals the timeout.
  */
-const MAX_WAIT_SHARE = 0.5;
+const MAX_WAIT_RATIO = 0.5;
 /** The measured throughput says nothing about a much longer queue. */
 const MAX_GROWTH = 2;
 /** Decay of the earlier intervals' weight after each new interval. */
@@ -62,7 +62,7 @@ export function refuseLongWait(
   action: string,
   outcome?: ProposalOutcome,
 ): RaftError | null {
-  if (waitMs <= Math.max(0, leftMs) * MAX_WAIT_SHARE) return null;
+  if (waitMs <= Math.max(0, leftMs) * MAX_WAIT_RATIO) return null;
   const [wait, timeout] = [waitMs, leftMs].map(Math.round);
   return new RaftError(
     "overloaded",
@@ -120,7 +120,7 @@ export class LoadShedder {
     const rate = this.#sums ?? (interval.isOverdue ? this.#first : undefined);
     if (rate === undefined) return null;
     const waitMs = count * rate.ms / Math.max(rate.served, 1);
-    if (waitMs <= leftMs * MAX_WAIT_SHARE) return null;
+    if (waitMs <= leftMs * MAX_WAIT_RATIO) return null;
     // Callers that wait for their results keep the queue at a constant length.
     this.#isShedding ||= count > interval.backlog || interval.hasExpired;
     if (!this.#isShedding) return null;

@@ -25,9 +25,9 @@ const COOLDOWN_STEP_MS = 5;
 export const MAX_RESUMED_PER_TURN = 64;
 
 /** A source of work, such as a member's proposals. Only its identity matters. */
-export type Lane = object;
+export type WorkQueue = object;
 
-/** Admits work, taking turns among the lanes when time is short. */
+/** Admits work, taking turns among the queues when time is short. */
 export class TurnBudget {
   readonly #clock: Clock;
   readonly #tickMs: number;
@@ -46,18 +46,18 @@ export class TurnBudget {
    */
   #creditMs = 0;
   #cooldownTimer: number | undefined;
-  /** Lanes that were refused since the turn began. */
-  #refused = new Set<Lane>();
+  /** Queues that were refused since the turn began. */
+  #refused = new Set<WorkQueue>();
   /**
-   * Lanes that go before all others, so that none starves. A guaranteed item per
-   * lane would instead let a turn last as long as all their slowest items.
+   * Queues that go before all others, so that none starves. A guaranteed item per
+   * queue would instead let a turn last as long as all their slowest items.
    */
-  #owed = new Set<Lane>();
-  /** The lane that was admitted last. It may use the rest of the window. */
-  #current: Lane | undefined;
+  #owed = new Set<WorkQueue>();
+  /** The queue that was admitted last. It may use the rest of the window. */
+  #current: WorkQueue | undefined;
   /** Starts the deferred calls of {@linkcode run}, oldest first. */
-  readonly #jobs = new Map<Lane, (() => void)[]>();
-  /** The lane of {@linkcode resume}, with its number of items in this turn. */
+  readonly #jobs = new Map<WorkQueue, (() => void)[]>();
+  /** The queue of {@linkcode resume}, with its number of items in this turn. */
   readonly #resumed = { count: 0 };
   #isClosed = false;
 
@@ -67,7 +67,7 @@ export class TurnBudget {
     this.#requestTurn = requestTurn;
   }
 
-  /** True if an admitted lane may begin another item. Has no side effects. */
+  /** True if an admitted queue may begin another item. Has no side effects. */
   get hasTime(): boolean {
     return this.#clock.now() < this.#endsAt;
   }
@@ -79,16 +79,16 @@ export class TurnBudget {
   }
 
   /**
-   * Returns true if the lane may run one item now, and further ones while
-   * {@linkcode hasTime}. A refused lane must ask again in the next turn, or it
+   * Returns true if the queue may run one item now, and further ones while
+   * {@linkcode hasTime}. A refused queue must ask again in the next turn, or it
    * loses its place.
    */
-  admit(lane: Lane): boolean {
+  admit(queue: WorkQueue): boolean {
     if (this.#isClosed) return true;
     const now = this.#clock.now();
-    const isNext = this.#owed.size === 0 || this.#owed.has(lane) ||
-      lane === this.#current;
-    const isFull = lane === this.#resumed &&
+    const isNext = this.#owed.size === 0 || this.#owed.has(queue) ||
+      queue === this.#current;
+    const isFull = queue === this.#resumed &&
       this.#resumed.count >= MAX_RESUMED_PER_TURN;
     // Only a turn proves that the event loop has advanced.
     if (this.#turnStartedAt === undefined) this.#requestTurn();
@@ -96,11 +96,11 @@ export class TurnBudget {
       !isNext || isFull || now >= this.#endsAt ||
       this.#cooldownTimer !== undefined
     ) {
-      this.#refused.add(lane);
+      this.#refused.add(queue);
       return false;
     }
-    this.#owed.delete(lane);
-    this.#current = lane;
+    this.#owed.delete(queue);
+    this.#current = queue;
     if (this.#endsAt === Infinity) {
       // Match Raft's own share, to keep up with thousands of busy groups.
       const raftMs = now - (this.#turnStartedAt ?? now);
@@ -110,20 +110,20 @@ export class TurnBudget {
     return true;
   }
 
-  /** Lets a lane go before those that are owed a turn. */
-  prefer(lane: Lane): void {
-    this.#current = lane;
+  /** Lets a queue go before those that are owed a turn. */
+  prefer(queue: WorkQueue): void {
+    this.#current = queue;
   }
 
   /**
-   * Runs synchronous work now, or in a later turn after its lane's earlier work.
+   * Runs synchronous work now, or in a later turn after its queue's earlier work.
    * It takes a callback instead of returning a permit, because all waiters
    * would see time left before the first one has begun. The work runs in the
    * caller's asynchronous context.
    */
-  async run<T>(work: () => T, lane: Lane = this): Promise<Awaited<T>> {
-    if (!this.#jobs.has(lane) && this.admit(lane)) return await work();
-    const jobs = this.#jobs.getOrInsert(lane, []);
+  async run<T>(work: () => T, queue: WorkQueue = this): Promise<Awaited<T>> {
+    if (!this.#jobs.has(queue) && this.admit(queue)) return await work();
+    const jobs = this.#jobs.getOrInsert(queue, []);
     // A callback would lose the caller's `AsyncLocalStorage` context.
     await new Promise<void>((start) => jobs.push(start));
     let result: T;
@@ -131,8 +131,8 @@ export class TurnBudget {
       result = work();
     } finally {
       jobs.shift();
-      if (jobs.length === 0) this.#jobs.delete(lane);
-      if (jobs.length > 0 && this.admit(lane)) jobs[0]?.();
+      if (jobs.length === 0) this.#jobs.delete(queue);
+      if (jobs.length > 0 && this.admit(queue)) jobs[0]?.();
       else this.#startJob();
     }
     return await result;
@@ -185,7 +185,9 @@ export class TurnBudget {
     this.#current = undefined;
     this.#resumed.count = 0;
     if (this.#refused.size === 0 && this.#owed.size === 0) return;
-    const stillOwed = [...this.#owed].filter((lane) => this.#refused.has(lane));
+    const stillOwed = [...this.#owed].filter((queue) =>
+      this.#refused.has(queue)
+    );
     this.#owed = stillOwed.length > 0 ? new Set(stillOwed) : this.#refused;
     this.#refused = new Set();
   }
@@ -212,8 +214,8 @@ export class TurnBudget {
 
   /** Starts at most one job, which starts the next when its work is done. */
   #startJob(): boolean {
-    for (const [lane, [start]] of this.#jobs) {
-      if (!this.admit(lane)) continue;
+    for (const [queue, [start]] of this.#jobs) {
+      if (!this.admit(queue)) continue;
       start?.();
       return true;
     }

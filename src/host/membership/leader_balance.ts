@@ -13,7 +13,7 @@ import type { HostObserver } from "../engine/host_engine.ts";
 /** Interval between rebalancing steps. */
 const STEP_MS = 5_000;
 /** Maximum share of its groups that a host hands over in one step. */
-const MAX_SHARE = 1 / 8;
+const MAX_RATIO = 1 / 8;
 /**
  * How long a new or reconnected host is offered leaderships. It may be unable to
  * lead at first, for example while it restores snapshots.
@@ -171,7 +171,7 @@ export class LeaderBalance implements HostObserver {
     // group at a time.
     const most = host.pauseMs > 0
       ? 1
-      : Math.max(1, Math.floor(own.length * MAX_SHARE));
+      : Math.max(1, Math.floor(own.length * MAX_RATIO));
     const ready = own.filter(({ successor }) => successor.isReady);
     const failures = ({ group }: typeof own[number]) =>
       host.failures.get(group) ?? 0;

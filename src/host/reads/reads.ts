@@ -17,7 +17,7 @@ import { countOf } from "../../util/wording.ts";
 import type { MemberContext } from "../context/context.ts";
 import type { Share } from "../limits/shared_limits.ts";
 import type { ReadOptions } from "../options.ts";
-import { MemberShedder } from "../limits/host_shedder.ts";
+import { MemberShedder } from "../limits/host_backlog.ts";
 import { EXEMPT } from "../limits/load_shedder.ts";
 import {
   type ForwardableWait,

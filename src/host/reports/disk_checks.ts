@@ -9,7 +9,7 @@ import type { Problem } from "../../contracts/problems.ts";
 import type { OpenedStorage, Storage } from "../../contracts/storage.ts";
 import { privately, worded } from "../../util/phrase.ts";
 
-const MIN_FREE_SHARE = 0.1;
+const MIN_FREE_RATIO = 0.1;
 /** Enough free space for any disk, even if it is less than a tenth. */
 const AMPLE_BYTES = 10 * 2 ** 30;
 
@@ -38,7 +38,7 @@ function attempt(
 
 function checkSpace(storage: Storage): Problem[] {
   const { freeBytes = 0, totalBytes = 0 } = storage.space?.() ?? {};
-  const wantedBytes = Math.min(MIN_FREE_SHARE * totalBytes, AMPLE_BYTES);
+  const wantedBytes = Math.min(MIN_FREE_RATIO * totalBytes, AMPLE_BYTES);
   if (freeBytes >= wantedBytes) return [];
   const free = Math.floor(freeBytes / 2 ** 20);
   const total = Math.floor(totalBytes / 2 ** 20);

@@ -25,7 +25,7 @@ interface Incoming {
   readonly transfer: SnapshotTransfer;
   readonly controller: AbortController;
   /**
-   * - `storing`: the transfer can be cancelled.
+   * - `storing`: the transfer can be canceled.
    * - `installing`: the data is being committed, and the core installs it next.
    */
   state: "waiting" | "storing" | "installing";

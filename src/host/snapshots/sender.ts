@@ -137,7 +137,7 @@ export class SnapshotSender {
 
   /**
    * Sends a snapshot to a member at the core's request. `reportSnapshot` tells
-   * the core the result, unless the transfer is cancelled first.
+   * the core the result, unless the transfer is canceled first.
    */
   send(message: InstallSnapshot): void {
     this.leaderChanged();

@@ -22,10 +22,10 @@ import { SnapshotTaker } from "./taker.ts";
 import type { Problem } from "../../contracts/problems.ts";
 
 /**
- * Trailing entries are dropped each time the log has grown by this share of its
+ * Trailing entries are dropped each time the log has grown by this fraction of its
  * size limit, because each compaction costs a flush.
  */
-const TRIM_SHARE = 1 / 16;
+const TRIM_RATIO = 1 / 16;
 
 /** What the storage contained when the member started. */
 export interface Restored {
@@ -56,8 +56,8 @@ export class Snapshots {
   #compactable: LogIndex;
   /** Trailing entries up to this index are dropped to meet a size limit. */
   #released: LogIndex = 0;
-  /** The value of `#usedShare` at the last call of `#trim`. */
-  #trimmedShare = 0;
+  /** The value of `#usedRatio` at the last call of `#trim`. */
+  #trimmedRatio = 0;
   /** The log was compacted up to this index. */
   #compacted: LogIndex = 0;
   /** Aborts a running restore when the member stops. */
@@ -214,7 +214,7 @@ export class Snapshots {
   }
 
   tick(now: number): void {
-    if (this.#usedShare >= this.#trimmedShare + TRIM_SHARE) this.#trim();
+    if (this.#usedRatio >= this.#trimmedRatio + TRIM_RATIO) this.#trim();
     this.#sender?.tick(this.#compactable, Math.min(this.index, this.#released));
     this.#receiver?.tick();
     this.#compact();
@@ -297,7 +297,7 @@ export class Snapshots {
   }
 
   /** The part of the log's size limit that the entries after the snapshot use. */
-  get #usedShare(): number {
+  get #usedRatio(): number {
     return this.taker.uncoveredBytes / this.#maxLogBytes;
   }
 
@@ -310,9 +310,9 @@ export class Snapshots {
     const { logSize, settings } = this.#context;
     const { index } = this;
     const { bytes, trailing } = settings.snapshots;
-    const share = this.#trimmedShare = this.#usedShare;
+    const ratio = this.#trimmedRatio = this.#usedRatio;
     const excess = Math.max(
-      logSize.indexBefore(index, Math.max(0, 1 - share) * this.#maxLogBytes),
+      logSize.indexBefore(index, Math.max(0, 1 - ratio) * this.#maxLogBytes),
       // The entries from before a start may be larger than assumed.
       this.taker.uncoveredBytes < bytes / 4 ? 0 : logSize.assumedIndex,
     );

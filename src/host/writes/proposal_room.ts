@@ -9,7 +9,7 @@ import { formatBytes, formatExcess } from "../../util/format_bytes.ts";
 import { countOf } from "../../util/wording.ts";
 import type { Wait } from "../calls/pending_call.ts";
 import type { MemberContext } from "../context/context.ts";
-import { MemberShedder } from "../limits/host_shedder.ts";
+import { MemberShedder } from "../limits/host_backlog.ts";
 import type { Share } from "../limits/shared_limits.ts";
 import { notAppended } from "./proposal_errors.ts";
 

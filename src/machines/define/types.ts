@@ -198,7 +198,7 @@ export interface CommandContext<Inputs = unknown, Event = never> {
     >
   ): string;
   /**
-   * Cancels a timer or a task. Returns false if it has finished or was cancelled
+   * Cancels a timer or a task. Returns false if it has finished or was canceled
    * before. A running task is aborted, and not reported.
    */
   cancel(timer: string): boolean;

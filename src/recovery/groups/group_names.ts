@@ -117,7 +117,7 @@ export class GroupNames {
     for (const log of logs) {
       const { group } = log.stored;
       const isKnown = this.#names.has(group) || deleted.has(group) ||
-        isFinal(this.#entries.fateOf(group));
+        isFinal(this.#entries.endReasonOf(group));
       if (isKnown || !isIssued(group)) continue;
       // Data whose name is damaged is still kept.
       const name = await readName(log).catch((error) => {

@@ -18,7 +18,7 @@ const BUN_DEFAULT_REQUESTS = 256;
 /**
  * Streams may use this part of Bun's request limit. The rest is left for calls.
  */
-const BUN_STREAM_SHARE = 7 / 8;
+const BUN_STREAM_RATIO = 7 / 8;
 
 interface PoolOptions {
   /** How many streams it may hold. */
@@ -99,7 +99,7 @@ export function findPools(
   if (bun !== undefined) {
     const limit = Number(bun.env[BUN_LIMIT]);
     const requests = limit >= 1 ? limit : BUN_DEFAULT_REQUESTS;
-    const size = Math.max(1, Math.floor(requests * BUN_STREAM_SHARE));
+    const size = Math.max(1, Math.floor(requests * BUN_STREAM_RATIO));
     return [share("", { size, remedy: `raise ${BUN_LIMIT}` })];
   }
   // Deno negotiates HTTP/2 only over TLS.

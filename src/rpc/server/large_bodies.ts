@@ -100,7 +100,7 @@ export class LargeBodies {
     return utf8.encode(encodeBody(body, TO_JSON[format]));
   }
 
-  /** Counts a large part of a response until it has been read or cancelled. */
+  /** Counts a large part of a response until it has been read or canceled. */
   hold(
     bytes: Uint8Array,
     caller: string,

@@ -169,7 +169,7 @@ export class Nemesis {
 
   /**
    * Stops injecting faults. Active faults stay, because their scheduled repairs
-   * are cancelled too.
+   * are canceled too.
    */
   stop(): void {
     this.#isStopped = true;

@@ -202,16 +202,22 @@ describe("A catalog has the keys and values of 0.1.0", () => {
       assertObjectMatch(present(entries.unclaimed()[0]), { group, owner: "a" });
     }));
 
-  it("for the fates of groups", () =>
+  it("for the end reasons of groups", () =>
     withPeer(async (host) => {
       const machine = new KvMachine();
       const group = await host.startGroup({ ...MEMBER, group: 1, machine });
       for (
-        const fate of ["deleted", "replaced", "moved", "canceled", "abandoned"]
+        const endReason of [
+          "deleted",
+          "replaced",
+          "moved",
+          "canceled",
+          "abandoned",
+        ]
       ) {
-        const value = encodeCbor(fate);
+        const value = encodeCbor(endReason);
         await group.propose({ type: "put", key: `${PREFIX}fates/7`, value });
-        assertEquals(new Entries(machine).fateOf(7), fate);
+        assertEquals(new Entries(machine).endReasonOf(7), endReason);
       }
     }));
 

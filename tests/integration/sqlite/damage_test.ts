@@ -77,7 +77,7 @@ class Member {
 async function open(count: number) {
   const clock = systemClock();
   const startWorker = inlineWorkers(clock);
-  const settings = { clock, turnMs: 200, timeoutMs: 60_000, partBytes: 65_536 };
+  const settings = { clock, holdMs: 200, timeoutMs: 60_000, partBytes: 65_536 };
   const network = new MemoryNetwork();
   const members = Array.from({ length: count }, (_, at) => `m:${at + 1}`);
   const all = await Promise.all(members.map(async (_, at) => {

@@ -11,7 +11,7 @@ import { systemClock } from "../../../src/util/clock.ts";
 import { inlineWorkers } from "../../support/sqlite_worker.ts";
 import { alone } from "./members.ts";
 
-const SETTINGS = { turnMs: 60_000, timeoutMs: 60_000, partBytes: 1 << 19 };
+const SETTINGS = { holdMs: 60_000, timeoutMs: 60_000, partBytes: 1 << 19 };
 
 export interface InlineMember extends AsyncDisposable {
   readonly db: ReturnType<typeof createDatabase>;

@@ -11,7 +11,7 @@ const INSERT = "INSERT INTO t VALUES (1)";
 
 function openAll({ clock, places }: World): Promise<Database[]> {
   const members = places.map(({ address }) => address);
-  const settings = { clock, turnMs: 200, timeoutMs: 10_000, partBytes: 65_536 };
+  const settings = { clock, holdMs: 200, timeoutMs: 10_000, partBytes: 65_536 };
   return Promise.all(places.map(async ({ host }, at) => {
     const directory = temporaryDirectory();
     const startWorker = inlineWorkers(clock);

@@ -10,7 +10,7 @@ import { inlineWorkers } from "../../support/sqlite_worker.ts";
 import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { assertValues } from "./members.ts";
 
-const SETTINGS = { turnMs: 200, timeoutMs: 5_000, partBytes: 1 << 19 };
+const SETTINGS = { holdMs: 200, timeoutMs: 5_000, partBytes: 1 << 19 };
 const LOAD = { costMs: 100, factor: 1.5, durationMs: 30_000 };
 
 /** @param beforeApply Can delay each `apply` of a member. */

@@ -24,7 +24,7 @@ export const DATABASE: Sample = {
       directory: temporaryDirectory(),
     });
     const group = await host.startGroup({ ...MEMBER, group: 1, machine });
-    const options = { ...MEMBER.limits, clock, turnMs: 200, partBytes: 1_024 };
+    const options = { ...MEMBER.limits, clock, holdMs: 200, partBytes: 1_024 };
     const db = createDatabase(group, machine, options);
     return {
       async write(round) {

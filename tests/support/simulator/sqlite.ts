@@ -86,7 +86,7 @@ export class SqliteScenario implements Scenario {
     );
     const random = deployment.random.fork("sqlite");
     this.#settings = {
-      turnMs: random.pick([0, 1_000, 1_000]),
+      holdMs: random.pick([0, 1_000, 1_000]),
       partBytes: random.pick([1, 500, 1 << 20]),
       snapshots: {
         entries: random.pick([3, 10, 50]),
@@ -138,7 +138,7 @@ export class SqliteScenario implements Scenario {
     });
     await deployment.runUntil("progress", RECOVERY_MS, () => this.#obstacle());
     // Without turns, nothing protects a slow callback.
-    if (this.#settings.turnMs > 0) {
+    if (this.#settings.holdMs > 0) {
       deployment.spawnUser(() => this.#checkSlowCallback(random));
       await deployment.runUntil(
         "progress",
@@ -231,7 +231,7 @@ export class SqliteScenario implements Scenario {
     });
     const db = createDatabase(group, machine, {
       ...settings,
-      turnMs: scaleToElections(settings.turnMs, group),
+      holdMs: scaleToElections(settings.holdMs, group),
       clock,
       timeoutMs: CALL_MS,
     });

@@ -6,7 +6,7 @@ import {
   decideCancel,
   decideFinish,
   describeArrival,
-  findRevival,
+  findRollback,
 } from "../../../src/catalog/decisions/moves.ts";
 import {
   decideCancellation,
@@ -174,7 +174,7 @@ describe("a deletion", () => {
 });
 
 describe("a restore", () => {
-  // The columns are: new, forced new, replace, arrival, revival.
+  // The columns are: new, forced new, replace, arrival, rollback.
   const FIRST_STEPS = {
     free: "commit commit unknownGroup commit unknownGroup",
     active: "groupExists groupExists commit groupExists commit",
@@ -190,33 +190,36 @@ describe("a restore", () => {
         { ...NEW, isForced: true },
         { ...NEW, kind: "replace" },
         arrivalOf(plan),
-        { ...arrivalOf(plan), kind: "revival" },
+        { ...arrivalOf(plan), kind: "rollback" },
       ] as const;
       const steps = restores.map((one) => decideDraft(model, one, 1));
       assertEquals(steps.map(labelOf).join(" "), expected);
     });
   }
 
-  it("revives a canceled move only once", () => {
+  it("rolls back a canceled move only once", () => {
     const { model, plan } = listWith("canceled");
-    const revival = { ...arrivalOf(plan), kind: "revival" } as const;
-    assertEquals(findRevival(model.list, model.entry("a")), plan);
-    trace(model.perform(decideDraft, revival, 1));
-    assertEquals(findRevival(model.list, model.entry("a")), undefined);
-    trace(model.perform(decideAcceptance, revival, LOADED));
+    const rollback = { ...arrivalOf(plan), kind: "rollback" } as const;
+    assertEquals(findRollback(model.list, model.entry("a")), plan);
+    trace(model.perform(decideDraft, rollback, 1));
+    assertEquals(findRollback(model.list, model.entry("a")), undefined);
+    trace(model.perform(decideAcceptance, rollback, LOADED));
     const draft = model.entry(draftOf("a"));
     assert(draft.stage === "accepted");
     model.apply(promotion(draft, model.entry("a")));
-    assertEquals(labelOf(decideDraft(model, revival, 2)), "groupExists");
+    assertEquals(labelOf(decideDraft(model, rollback, 2)), "groupExists");
   });
 
   it("says whether the leader or an operator has canceled its draft", () => {
-    const codes = (["abandoned", "canceled"] as const).map((fate) => {
+    const codes = (["abandoned", "canceled"] as const).map((endReason) => {
       const model = new ListModel();
       trace(model.perform(decideDraft, NEW, 1));
       assertEquals(refuseIfLost(model.list, NEW), undefined);
       model.apply(
-        cancellation(present(findDraft(model.list, `number:${DRAFT}`)), fate),
+        cancellation(
+          present(findDraft(model.list, `number:${DRAFT}`)),
+          endReason,
+        ),
       );
       return refuseIfLost(model.list, NEW)?.code;
     });
@@ -245,7 +248,7 @@ describe("a move", () => {
         describeArrival(free.list, "a", plan, WEST).verdict,
         labelOf(decideBegin(active, "a", plan)),
         trace(moving.perform(decideCancel, "a", plan)),
-        findRevival(moving.list, moving.entry("a"))?.id,
+        findRollback(moving.list, moving.entry("a"))?.id,
       ];
     });
     assertEquals(labels, [

@@ -176,7 +176,7 @@ describe("a deletion", () => {
       await again.catalog.ready;
       const recovered = new Entries(list);
       await until(() => recovered.all.size === 0);
-      assertEquals(recovered.fateOf(group), "deleted");
+      assertEquals(recovered.endReasonOf(group), "deleted");
       await until(() => !again.host.groups().includes(group));
     }));
 });

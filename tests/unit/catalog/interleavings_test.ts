@@ -10,7 +10,7 @@ import {
   decideFinish,
   describeArrival,
   findMoving,
-  findRevival,
+  findRollback,
 } from "../../../src/catalog/decisions/moves.ts";
 import {
   decideCancellation,
@@ -54,7 +54,7 @@ const MAX_CALLS = 6;
 
 /** The data of a group. */
 interface Copy {
-  /** Shared by the copies that a move or a revival has made of one group. */
+  /** Shared by the copies that a move or a rollback has made of one group. */
   readonly tenant: symbol;
   readonly purpose?: RestorePurpose;
   isAccepted?: boolean;
@@ -120,14 +120,14 @@ class Site extends ListModel {
     this.#seen.add(`${purpose.kind} ${type}`);
   }
 
-  *revive(): Call {
+  *rollBack(): Call {
     const entry = this.list.all.get(NAME);
-    const move = entry && findRevival(this.list, entry);
+    const move = entry && findRollback(this.list, entry);
     if (move === undefined) return;
     const copy = this.copyOf(move.group);
     copy.isFenced = true;
     yield;
-    yield* this.restore({ kind: "revival", move }, copy.tenant);
+    yield* this.restore({ kind: "rollback", move }, copy.tenant);
   }
 
   /** Begins a move, or runs beside the other movers of an unfinished one. */
@@ -191,7 +191,7 @@ class Site extends ListModel {
       entry?.stage === "abandoned";
     const group = isListed ? numberOf(entry) : undefined;
     if (before?.isMoving) {
-      const hasMoved = this.list.fateOf(before.group) === "moved";
+      const hasMoved = this.list.endReasonOf(before.group) === "moved";
       assert(
         hasMoved || moveOf(entry)?.group === before.group,
         "a moving group has changed",
@@ -209,7 +209,7 @@ class Site extends ListModel {
     const { isAccepted, purpose } = copy;
     assert(!purpose || isAccepted, "an unaccepted draft has got the name");
     if (before && before.group !== group) {
-      const isOwn = purpose?.kind === "revival" &&
+      const isOwn = purpose?.kind === "rollback" &&
         purpose.move.group === before.group;
       assert(
         isOwn || purpose?.kind === "replace",
@@ -237,8 +237,8 @@ function runSeed(seed: number, seen: Set<string>) {
       site.deleteGroup(random.chance(0.5)),
       site.cancelRestore(),
       site.restore({ kind: pick(["new", "replace"]), isForced: isRare }),
-      site.revive(),
-      site.revive(),
+      site.rollBack(),
+      site.rollBack(),
     ]);
   };
   const calls: Call[] = [];
@@ -269,7 +269,7 @@ it("no interleaving of calls loses a group, or lets two copies of it serve", () 
       throw new Error(`Seed ${seed} has failed`, { cause });
     }
   }
-  const restores = ["new", "replace", "arrival", "revival"].flatMap((
+  const restores = ["new", "replace", "arrival", "rollback"].flatMap((
     kind,
   ) => [`${kind} done`, `${kind} refuse`]);
   assertEquals(

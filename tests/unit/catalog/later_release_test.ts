@@ -27,7 +27,10 @@ const CHANGES: Record<string, (group: number) => Record<string, unknown>> = {
   "a kind of deletion": () => ({
     "deletions/a": { isForced: false, keepsData: true },
   }),
-  "a fate": (group) => ({ "names/a": null, [`fates/${group}`]: "archived" }),
+  "an end reason": (group) => ({
+    "names/a": null,
+    [`fates/${group}`]: "archived",
+  }),
 };
 
 describe("a catalog record that a host does not understand", () => {

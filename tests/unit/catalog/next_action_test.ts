@@ -19,7 +19,7 @@ const STORED: LocalState = {
   isWitness: false,
   isCurrent: true,
   entry: undefined,
-  fate: undefined,
+  endReason: undefined,
   isEnding: false,
   hasData: true,
   hasStep: false,
@@ -28,8 +28,8 @@ const STORED: LocalState = {
   isLoading: false,
   awaitsFence: false,
 };
-const SERVED_FATES = ["deleted", "replaced", "moved"] as const;
-const FATES = [...SERVED_FATES, "canceled", "abandoned"] as const;
+const SERVED_END_REASONS = ["deleted", "replaced", "moved"] as const;
+const END_REASONS = [...SERVED_END_REASONS, "canceled", "abandoned"] as const;
 
 const decide = (state: Partial<LocalState>) =>
   nextAction({ ...STORED, ...state });
@@ -82,11 +82,13 @@ describe("a listed group", () => {
 
 describe("an unlisted group", () => {
   it("is deleted during a replay only if it has served", () => {
-    const deleted = FATES.filter((fate) =>
-      typeOf({ fate, isCurrent: false }) === "delete"
+    const deleted = END_REASONS.filter((endReason) =>
+      typeOf({ endReason, isCurrent: false }) === "delete"
     );
-    assertEquals(deleted, [...SERVED_FATES]);
-    for (const fate of FATES) assertEquals(typeOf({ fate }), "delete");
+    assertEquals(deleted, [...SERVED_END_REASONS]);
+    for (const endReason of END_REASONS) {
+      assertEquals(typeOf({ endReason }), "delete");
+    }
   });
 
   it("is reported if nothing explains its data", () => {
@@ -106,7 +108,7 @@ function generate(draw: Draw): LocalState {
     isWitness: draw(4) === 0,
     isCurrent: flip(),
     entry,
-    fate: flip() ? pick(draw, FATES) : undefined,
+    endReason: flip() ? pick(draw, END_REASONS) : undefined,
     isEnding: flip(),
     hasData: flip(),
     hasStep: flip(),
@@ -119,14 +121,17 @@ function generate(draw: Draw): LocalState {
 
 it("no state makes a host lose data, or serve a group too early", () => {
   const types = checkStates(generate, (state) => {
-    const { entry, fate, hasData, isCurrent, isWitness } = state;
+    const { entry, endReason, hasData, isCurrent, isWitness } = state;
     const action = nextAction(state);
     if (action.type === "delete") {
       assert(entry === undefined, "deletes a listed group");
       assert(!state.isBuilding, "deletes a draft under its builder");
-      assert(fate !== undefined || isWitness, "deletes data without a fate");
       assert(
-        isCurrent || SERVED_FATES.some((one) => one === fate),
+        endReason !== undefined || isWitness,
+        "deletes data without an end reason",
+      );
+      assert(
+        isCurrent || SERVED_END_REASONS.some((one) => one === endReason),
         "trusts an old list",
       );
     }

@@ -172,7 +172,7 @@ function checkTimer(release: Release, key: string, row: StoreRow): void {
     return new TypeError(
       `The timer ${id} calls ${
         missing ?? name
-      }, which ${why}. Keep the old command or task until its timers have fired or are cancelled`,
+      }, which ${why}. Keep the old command or task until its timers have fired or are canceled`,
     );
   };
   if (missing !== undefined) throw refuse("this release does not define");

@@ -15,12 +15,12 @@ import { PRICE, type WorkBudget } from "./work_budget.ts";
  * handler and its later pages. It is below one half, because a call that uses half
  * of a limit causes a warning.
  */
-export const PAGE_SHARE = 0.45;
+export const PAGE_RATIO = 0.45;
 /**
  * The fraction of each limit that a page may take whatever earlier pages have
  * claimed, because a handler may read many pages and return none.
  */
-const MIN_SHARE = 1 / 128;
+const MIN_RATIO = 1 / 128;
 
 /** An amount of each resource that a call can run out of. */
 interface Amounts {
@@ -95,7 +95,7 @@ export class PageBudget {
 /** Returns how much of a limit may be claimed at the end of a new page. */
 function findEnd(claimed: number, limit: number): number {
   if (limit === Infinity) return limit;
-  return claimed + Math.max(PAGE_SHARE * (limit - claimed), MIN_SHARE * limit);
+  return claimed + Math.max(PAGE_RATIO * (limit - claimed), MIN_RATIO * limit);
 }
 
 /** Estimates the steps that `Rows` charges for changing a row that it has read. */

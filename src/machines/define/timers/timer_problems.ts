@@ -47,7 +47,7 @@ export function listFailedTimers(
       ? `a task ${name} has failed and is being retried: fix the cause`
       : `a timer of the command ${name} has failed and is being retried: fix the command`;
     const cancel = suggest("timers cancel", [id], { group });
-    // Do not suggest cancelling a timer that only waits for free space. It is
+    // Do not suggest canceling a timer that only waits for free space. It is
     // healthy, and its work would be lost.
     const message = error === "storeFull" && !tasks.has(name)
       ? `a timer of the command ${name} cannot run because the state is full. ${QUOTA_ADVICE}`

@@ -335,12 +335,12 @@ describe("A request for live queries", () => {
       present(LocalGroup.memberOf(present(world.members[0]))).context.engine;
     const run = budget.run.bind(budget);
     let sliceCount = 0;
-    budget.run = async (work, lane): Promise<never> => {
-      if (lane instanceof LargeBodies) {
+    budget.run = async (work, queue): Promise<never> => {
+      if (queue instanceof LargeBodies) {
         sliceCount++;
         await sleep(10);
       }
-      return await run(work, lane) as never;
+      return await run(work, queue) as never;
     };
     const calls = [{ name: "padded", input: MAX_HELD_BYTES / 16 }];
     const held = [];

@@ -73,7 +73,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what:
       "a host deletes every group that is missing from its version of the list",
     patches: [{
-      find: `if (isFinal(fate)) return { type: "delete" };`,
+      find: `if (isFinal(endReason)) return { type: "delete" };`,
       replace: `return { type: "delete" };`,
     }],
   },
@@ -163,7 +163,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     what: "a recovery brings back a group that format 1 has deleted",
     tests: FORMAT_1_TESTS,
     patches: [{
-      find: `return fateOfIssued(mark.value);`,
+      find: `return endReasonOfIssued(mark.value);`,
       replace: `return undefined;`,
     }],
   },

@@ -31,12 +31,12 @@ const ENGINE_MUTANTS: readonly Mutant[] = [
     }],
   },
   {
-    id: "refused-lane-loses-its-place",
+    id: "refused-queue-loses-its-place",
     hazard: "H110",
     what: "the first source of work in a turn starves the others",
     tests: ["tests/unit/host/limits/turn_budget_test.ts"],
     patches: [{
-      find: `this.#owed.size === 0 || this.#owed.has(lane)`,
+      find: `this.#owed.size === 0 || this.#owed.has(queue)`,
       replace: `this.#owed.size >= 0`,
     }],
   },

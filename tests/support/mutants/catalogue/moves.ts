@@ -29,7 +29,7 @@ const BUGS: readonly Bug[] = [
     }],
   },
   {
-    id: "revival-ignores-unclaimed-data",
+    id: "rollback-ignores-unclaimed-data",
     what: "a canceled move serves its old copy again beside a newer one",
     tests: [DECISIONS_TEST],
     patches: [{
@@ -92,7 +92,7 @@ const BUGS: readonly Bug[] = [
     }],
   },
   {
-    id: "revival-replaces-its-successor",
+    id: "rollback-replaces-its-successor",
     what: "a second host undoes a canceled move again, and discards new writes",
     tests: [DECISIONS_TEST],
     patches: [{

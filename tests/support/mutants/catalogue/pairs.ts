@@ -12,9 +12,9 @@ const BUGS: readonly Bug[] = [
     what:
       "a host that replays an old list deletes the groups that are drafts in it",
     patches: [{
-      find: `if (isFinal(fate)) return { type: "delete" };`,
+      find: `if (isFinal(endReason)) return { type: "delete" };`,
       replace:
-        `if (isFinal(fate) || isEnding && !isCurrent) return { type: "delete" };`,
+        `if (isFinal(endReason) || isEnding && !isCurrent) return { type: "delete" };`,
     }, {
       find: `if (isDraftStage && predatesRecovery) {`,
       replace:

@@ -226,7 +226,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     what: "the leader loses its turn during a slow callback",
     tests: ["tests/integration/sqlite/slow_test.ts"],
     patches: [{
-      find: `if (this.isLeader) this.#turns.extend(member);`,
+      find: `if (this.isLeader) this.#lock.extend(member);`,
       replace: `if (this.isLeader) return;`,
     }],
   },
@@ -236,7 +236,7 @@ export const SQLITE_BUGS: readonly Mutant[] = [
     what: "a follower loses its turn during a slow callback",
     tests: ["tests/integration/sqlite/slow_test.ts"],
     patches: [{
-      find: `this.#turns.extend(request.renews);`,
+      find: `this.#lock.extend(request.renews);`,
       replace: ``,
     }],
   },

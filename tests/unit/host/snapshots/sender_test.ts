@@ -11,7 +11,7 @@ import {
   type SnapshotMeta,
   type Term,
 } from "../../../../src/core/types.ts";
-import { BulkLane } from "../../../../src/host/limits/bulk_lane.ts";
+import { SnapshotQueue } from "../../../../src/host/limits/snapshot_queue.ts";
 import { SnapshotSender } from "../../../../src/host/snapshots/sender.ts";
 import type { SnapshotReader } from "../../../../src/contracts/storage.ts";
 import type { SnapshotTransfer } from "../../../../src/contracts/transport.ts";
@@ -131,7 +131,7 @@ class Bench {
             chunks: () => noChunks(),
           }),
       },
-      bulk: new BulkLane(this.line, this.clock),
+      bulk: new SnapshotQueue(this.line, this.clock),
       clock: this.clock,
       electionMs: 200,
       isAlive: () => this.isAlive,

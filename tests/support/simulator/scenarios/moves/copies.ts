@@ -242,7 +242,7 @@ export class Copies {
         copy.isRestored = ![...this.#moves.values()].some(({ plan }) =>
           list.arrivalOf(plan) === entry.group
         );
-        if (last && list.fateOf(last.group) === "replaced") {
+        if (last && list.endReasonOf(last.group) === "replaced") {
           copy.replaced = last;
         }
       } else if (kept !== undefined && entry.group > kept.group) {
@@ -265,11 +265,11 @@ export class Copies {
   /** Returns true if a move accounts for the end of a copy. */
   #checkEnd(copy: Copy, list: Entries): boolean {
     const move = this.#leaving.get(copy.group);
-    const hasMoved = list.fateOf(copy.group) === "moved";
+    const hasMoved = list.endReasonOf(copy.group) === "moved";
     if (move === undefined) return hasMoved && copy.isRecovered;
     if (hasMoved) this.#movedAway.add(copy.name);
     if (move.isForced || hasMoved === (move.arrived !== undefined)) {
-      return hasMoved || list.fateOf(copy.group) === "replaced";
+      return hasMoved || list.endReasonOf(copy.group) === "replaced";
     }
     fail(
       hasMoved ? "acknowledgedDurable" : "catalog",
@@ -300,7 +300,7 @@ export class Copies {
       fail("catalog", `${label} has taken a name that has moved`);
     }
     const isRevived = last && this.#leaving.has(last.group) &&
-      list.fateOf(last.group) === "replaced" && !this.#permits.has(name) &&
+      list.endReasonOf(last.group) === "replaced" && !this.#permits.has(name) &&
       last.successors.length === 0;
     if (!isRevived) return;
     last.continueIn(copy);

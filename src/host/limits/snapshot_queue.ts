@@ -43,7 +43,7 @@ interface SlotClaim {
 }
 
 /** Sends a few snapshots at a time, and queues the rest. */
-export class BulkLane {
+export class SnapshotQueue {
   /** Limits the snapshots that the groups take at the same time. */
   readonly slots: GroupSlots;
   readonly #transport: Pick<Transport, "sendSnapshot">;
@@ -66,7 +66,7 @@ export class BulkLane {
    * Sends a snapshot as soon as a transfer may start. Resolves when the
    * receiver has installed it.
    *
-   * @param controller Aborts the transfer. The lane aborts it too if the
+   * @param controller Aborts the transfer. The queue aborts it too if the
    * receiver accepts no data for a minute.
    * @throws The abort reason, or the transport's error.
    */

@@ -26,11 +26,11 @@ const MIN_WAITING_GROUPS = 16;
 /** The number of groups whose latest waits give the median. */
 const MEASURED_GROUPS = 9;
 /** Shedding begins when the expected wait exceeds this fraction of a timeout. */
-const ONSET_SHARE = 0.8;
+const ONSET_RATIO = 0.8;
 /** Calls that have not slowed down by this factor may wait for something else. */
 const ONSET_SLOWDOWN = 1.5;
 /** Probes take at most this fraction of the estimated capacity. */
-const PROBE_SHARE = 0.2;
+const PROBE_RATIO = 0.2;
 /** A signal does not reveal its timeout, so a call that has only one is judged by this. */
 const SIGNAL_TIMEOUT_MS = 2_000;
 
@@ -121,7 +121,7 @@ export class HostBacklog {
       this.expired.size >= MIN_WAITING_GROUPS;
     const waitMs = this.count * this.#costMs;
     this.#isShedding ||= hasSlowed &&
-      waitMs > ONSET_SHARE * Math.max(leftMs, MIN_TIMEOUT_MS);
+      waitMs > ONSET_RATIO * Math.max(leftMs, MIN_TIMEOUT_MS);
     return this.#isShedding ? waitMs : 0;
   }
 
@@ -131,7 +131,7 @@ export class HostBacklog {
    */
   takeProbe(now: number): boolean {
     if (now < this.#probeAt) return false;
-    this.#probeAt = now + this.#costMs / PROBE_SHARE;
+    this.#probeAt = now + this.#costMs / PROBE_RATIO;
     return true;
   }
 

@@ -7,33 +7,33 @@
  */
 import { sleep } from "../util/timers.ts";
 import type { CallSteps } from "./calls/call_steps.ts";
-import { findRevival } from "./decisions/moves.ts";
+import { findRollback } from "./decisions/moves.ts";
 import type { CatalogEntry } from "./list/entries.ts";
 import { restoreNamedGroup } from "./restore/group_restore.ts";
 
 const RETRY_MS = 1_000;
 
-/** Revives the group of each canceled move that the reconciliation finds. */
-export async function runRevivals(steps: CallSteps): Promise<void> {
-  const reviving = new Set<string>();
+/** Rolls back each canceled move that the reconciliation finds. */
+export async function runRollbacks(steps: CallSteps): Promise<void> {
+  const running = new Set<string>();
   for (;;) {
     for (const entry of await steps.groups.nextPending()) {
-      if (reviving.has(entry.name)) continue;
-      reviving.add(entry.name);
-      void revive(steps, entry).then(() => reviving.delete(entry.name));
+      if (running.has(entry.name)) continue;
+      running.add(entry.name);
+      void rollBack(steps, entry).then(() => running.delete(entry.name));
     }
   }
 }
 
-async function revive(steps: CallSteps, entry: CatalogEntry): Promise<void> {
+async function rollBack(steps: CallSteps, entry: CatalogEntry): Promise<void> {
   const { groups } = steps;
   const { name } = entry;
   const member = groups.findMember(entry);
-  const move = findRevival(groups.list, entry);
+  const move = findRollback(groups.list, entry);
   if (!move || !member?.status().fenced) return;
   try {
     const options = { backup: await member.backup(), timers: "keep" } as const;
-    await restoreNamedGroup(steps, name, options, { kind: "revival", move });
+    await restoreNamedGroup(steps, name, options, { kind: "rollback", move });
   } catch (error) {
     const isOngoing = () => groups.list.all.get(name) === entry;
     if (isOngoing()) {

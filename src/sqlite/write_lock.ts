@@ -1,44 +1,44 @@
 /**
- * The queue of members waiting to write. The leader keeps it in memory, and it
- * only avoids conflicts: safety rests on the machine's version check alone.
+ * The lock that lets one member write at a time. The leader keeps it in memory,
+ * and it only avoids conflicts: safety rests on the machine's version check alone.
  *
  * @module
  */
 import type { MemberId } from "../core/types.ts";
 import type { TimerClock } from "../util/clock.ts";
 
-interface TurnClaim {
-  readonly turnMs: number;
+interface LockClaim {
+  readonly holdMs: number;
   readonly resolve: (answer: "granted" | "dropped") => void;
 }
 
-export class Turns {
+export class WriteLock {
   readonly #clock: TimerClock;
-  readonly #queue = new Map<MemberId, TurnClaim>();
-  #current: { member: MemberId; turnMs: number; timer: number } | undefined;
+  readonly #queue = new Map<MemberId, LockClaim>();
+  #current: { member: MemberId; holdMs: number; timer: number } | undefined;
 
   constructor(clock: TimerClock) {
     this.#clock = clock;
   }
 
   /**
-   * Resolves when the member's turn begins. A repeated claim takes the
+   * Resolves when the member has the lock. A repeated claim takes the
    * place of the earlier one, which is dropped.
    */
-  claim(member: MemberId, turnMs: number): Promise<"granted" | "dropped"> {
+  claim(member: MemberId, holdMs: number): Promise<"granted" | "dropped"> {
     return new Promise((resolve) => {
       this.#queue.get(member)?.resolve("dropped");
-      this.#queue.set(member, { turnMs, resolve });
+      this.#queue.set(member, { holdMs, resolve });
       if (this.#current === undefined) this.#next();
       else this.end(member);
     });
   }
 
-  /** Restarts the turn timer of a member that has shown that it is alive. */
+  /** Restarts the timer of a holder that has shown that it is alive. */
   extend(member: MemberId): void {
     if (this.#current?.member !== member) return;
     this.#clock.clearTimer(this.#current.timer);
-    this.#begin(member, this.#current.turnMs);
+    this.#begin(member, this.#current.holdMs);
   }
 
   end(member: MemberId): void {
@@ -56,14 +56,14 @@ export class Turns {
     this.#current = undefined;
     const [first] = this.#queue;
     if (first === undefined) return;
-    const [member, { resolve, turnMs }] = first;
+    const [member, { resolve, holdMs }] = first;
     this.#queue.delete(member);
-    this.#begin(member, turnMs);
+    this.#begin(member, holdMs);
     resolve("granted");
   }
 
-  #begin(member: MemberId, turnMs: number): void {
-    const timer = this.#clock.setTimer(() => this.#next(), turnMs);
-    this.#current = { member, turnMs, timer };
+  #begin(member: MemberId, holdMs: number): void {
+    const timer = this.#clock.setTimer(() => this.#next(), holdMs);
+    this.#current = { member, holdMs, timer };
   }
 }

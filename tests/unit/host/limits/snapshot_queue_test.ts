@@ -7,7 +7,7 @@ import {
   type MemberId,
   type SnapshotMeta,
 } from "../../../../src/core/types.ts";
-import { BulkLane } from "../../../../src/host/limits/bulk_lane.ts";
+import { SnapshotQueue } from "../../../../src/host/limits/snapshot_queue.ts";
 import type { SnapshotTransfer } from "../../../../src/contracts/transport.ts";
 import { ManualClock } from "../../../support/host/manual_clock.ts";
 import { microtasks, watch } from "../../../support/host/world.ts";
@@ -52,12 +52,12 @@ function transferTo(to: MemberId): SnapshotTransfer {
 
 type Peer = Pick<ProgressStatus, "id" | "state" | "matchIndex">;
 
-describe("BulkLane", () => {
+describe("SnapshotQueue", () => {
   it("sends at most four snapshots at a time, in the order of the calls (H110)", async () => {
     const line = new FakeTransport();
-    const lane = new BulkLane(line, new ManualClock());
+    const queue = new SnapshotQueue(line, new ManualClock());
     const states = [1, 2, 3, 4, 5, 6].map((to) =>
-      watch(lane.send(`${to}`, transferTo(to), new AbortController()))
+      watch(queue.send(`${to}`, transferTo(to), new AbortController()))
     );
     await microtasks();
     assertEquals(line.begun, ["1", "2", "3", "4"]);
@@ -75,9 +75,9 @@ describe("BulkLane", () => {
 
   it("sends at most two snapshots at a time to one host (H110)", async () => {
     const line = new FakeTransport();
-    const lane = new BulkLane(line, new ManualClock());
+    const queue = new SnapshotQueue(line, new ManualClock());
     for (const to of ["1", "1", "1", "1", "2", "3", "4"]) {
-      watch(lane.send(to, transferTo(Number(to)), new AbortController()));
+      watch(queue.send(to, transferTo(Number(to)), new AbortController()));
     }
     await microtasks();
     assertEquals(line.begun, ["1", "1", "2", "3"]);
@@ -93,9 +93,9 @@ describe("BulkLane", () => {
   it("aborts a transfer if the receiver takes no data for a minute", async () => {
     const line = new FakeTransport();
     const clock = new ManualClock();
-    const lane = new BulkLane(line, clock);
+    const queue = new SnapshotQueue(line, clock);
     const states = ["1", "1", "2", "2", "3"].map((to) =>
-      watch(lane.send(to, transferTo(Number(to)), new AbortController()))
+      watch(queue.send(to, transferTo(Number(to)), new AbortController()))
     );
     await microtasks();
     assertEquals(line.begun, ["1", "1", "2", "2"]);
@@ -115,7 +115,7 @@ describe("BulkLane", () => {
   it("frees the slot of a transfer whose receiver hangs in `restore`", async () => {
     let begunCount = 0;
     const clock = new ManualClock();
-    const lane = new BulkLane({
+    const queue = new SnapshotQueue({
       async sendSnapshot(_address, transfer) {
         begunCount++;
         for await (const _ of transfer.chunks());
@@ -123,7 +123,7 @@ describe("BulkLane", () => {
       },
     }, clock);
     for (let count = 0; count < 5; count++) {
-      watch(lane.send("1", transferTo(1), new AbortController()));
+      watch(queue.send("1", transferTo(1), new AbortController()));
     }
     await microtasks();
     assertEquals(begunCount, 2);
@@ -134,13 +134,13 @@ describe("BulkLane", () => {
 
   it("removes an aborted transfer from the queue", async () => {
     const line = new FakeTransport();
-    const lane = new BulkLane(line, new ManualClock());
+    const queue = new SnapshotQueue(line, new ManualClock());
     for (const to of [1, 2, 3, 4]) {
-      watch(lane.send(`${to}`, transferTo(to), new AbortController()));
+      watch(queue.send(`${to}`, transferTo(to), new AbortController()));
     }
     const controller = new AbortController();
-    const waiting = watch(lane.send("5", transferTo(5), controller));
-    watch(lane.send("6", transferTo(6), new AbortController()));
+    const waiting = watch(queue.send("5", transferTo(5), controller));
+    watch(queue.send("6", transferTo(6), new AbortController()));
     controller.abort(new Error("enough"));
     await microtasks();
     assertEquals(waiting().type, "rejected");
