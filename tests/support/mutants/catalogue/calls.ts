@@ -10,7 +10,7 @@ const PROPOSALS = "src/host/writes/proposals.ts";
 
 const BANK_TESTS = ["tests/integration/simulator/runs/bank_test.ts"];
 const IMPATIENT_TESTS = [
-  "tests/integration/host/calls/impatient_callers_test.ts",
+  "tests/integration/host/limits/impatient_callers_test.ts",
 ];
 const PROPOSAL_TESTS: readonly string[] = [
   "tests/unit/host/writes/proposals_test.ts",
@@ -23,7 +23,7 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     id: "long-timeout-stops-shedding",
     hazard: "H36",
     what: "a caller with a long timeout switches load shedding off",
-    tests: ["tests/integration/host/calls/load_shedder_test.ts"],
+    tests: ["tests/integration/host/limits/load_shedder_test.ts"],
     patches: [{
       find: `Math.min(askedMs, this.timeoutMs)`,
       replace: `askedMs`,
@@ -66,7 +66,7 @@ const PROPOSAL_MUTANTS: readonly Mutant[] = [
     id: "burst-is-shed",
     hazard: "H36",
     what: "a burst is judged by the throughput of a few slow calls",
-    tests: ["tests/integration/host/calls/load_shedder_test.ts"],
+    tests: ["tests/integration/host/limits/load_shedder_test.ts"],
     patches: [{
       find: `MAX_GROWTH * interval.backlog`,
       replace: `Infinity`,
