@@ -6,7 +6,7 @@
  */
 import { assertInvariant, assertOrder, InvariantError } from "./invariant.ts";
 import type { Load, RestoredState } from "./ready.ts";
-import { LogTail, type Slice } from "./log_tail.ts";
+import { type Slice, Tail } from "./tail.ts";
 import { TermRuns } from "./term_runs.ts";
 import { TermStarts } from "./term_starts.ts";
 import {
@@ -57,7 +57,7 @@ export class RaftLog {
   readonly runs: TermRuns;
   readonly termStarts: TermStarts;
   /** The newest entries. All entries that are not yet durable are in it. */
-  readonly tail: LogTail;
+  readonly tail: Tail;
   /**
    * The latest snapshot. At index 0, it contains only the bootstrap
    * configuration.
@@ -119,7 +119,7 @@ export class RaftLog {
     );
     this.termStarts = new TermStarts(restored);
     const tailFirst = restored.tail[0]?.index ?? lastIndex + 1;
-    this.tail = new LogTail(tailFirst, restored.tail);
+    this.tail = new Tail(tailFirst, restored.tail);
     this.snapshot = restored.snapshot;
     const { conf, index } = restored.snapshot;
     this.bootstrapConf = index === 0 && conf.voters.length > 0 ? conf : null;

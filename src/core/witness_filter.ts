@@ -3,7 +3,7 @@
  *
  * @module
  */
-import type { Slice } from "./log_tail.ts";
+import type { Slice } from "./tail.ts";
 import { type Entry, entryBytes } from "./types.ts";
 
 /**

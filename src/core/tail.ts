@@ -6,7 +6,7 @@
 import { InvariantError } from "./invariant.ts";
 import { type Entry, entryBytes, type LogIndex } from "./types.ts";
 
-/** Maximum number of unused slots at the front of the array in `LogTail`. */
+/** Maximum number of unused slots at the front of the array in `Tail`. */
 const MAX_DEAD_SLOTS = 1_024;
 
 /** Contiguous entries and their total size. */
@@ -23,7 +23,7 @@ const EMPTY_SLICE: Slice = { entries: [], bytes: 0 };
  * at the end, conflicting entries are removed from the end, and old entries are
  * removed from the front.
  */
-export class LogTail {
+export class Tail {
   /** Index of the oldest entry in memory; `lastIndex + 1` if there is none. */
   firstIndex: LogIndex;
   /** Slot i holds the entry `firstIndex + i - #head`. */
