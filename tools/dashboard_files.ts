@@ -11,7 +11,14 @@ const FOLDER = "src/admin/dashboard";
 const FILES = {
   template: ["page.html"],
   style: ["page.css"],
-  script: ["page.js", "groups_table.js", "data_page.js", "focus.js"],
+  script: [
+    "page.js",
+    "live_table.js",
+    "groups_table.js",
+    "calls_table.js",
+    "data_page.js",
+    "focus.js",
+  ],
 };
 
 /** The generated module, relative to the root. */

@@ -183,6 +183,29 @@ export const groupsSchema = z.object({
 export type GroupsBody = z.infer<typeof groupsSchema>;
 export type GroupBody = GroupsBody["groups"][number];
 
+/** Response of `GET /calls`: the last two minutes, summed over all members. */
+export const callsSchema = z.object({
+  /** The names with calls, by descending `ms`. */
+  calls: z.array(z.object({
+    /** `command`, `query`, `timer`, `statement`, or `sql` for all statements. */
+    kind: z.string(),
+    name: z.string(),
+    calls: z.number(),
+    errors: z.number(),
+    /** Total time in the handler or in SQLite. */
+    ms: z.number(),
+    /** Rows that handlers have read, or statements have returned or changed. */
+    rows: z.number(),
+    /** The largest fraction of a limit that one call has used. */
+    limitUsed: z.number(),
+    /** The calls and the milliseconds of every 5 s, oldest first. */
+    slots: z.array(z.array(z.number())),
+  })),
+  /** The members that have not reported their calls. */
+  missing: z.array(id),
+});
+export type CallsBody = z.infer<typeof callsSchema>;
+
 /**
  * Response of `GET /restart-plan`. While there is no plan, for example on a
  * member that has not joined yet, the route responds with status 503.

@@ -8,6 +8,7 @@
  * @module
  */
 import manifest from "../../deno.json" with { type: "json" };
+import { formatCalls } from "./calls_command.ts";
 import {
   addMembers,
   changeMembers,
@@ -174,6 +175,16 @@ const STATE_COMMANDS: Commands = {
     flags: HOST_FLAGS,
     examples: [""],
     run: showEvents,
+  },
+  calls: {
+    takes: "",
+    help: "print the calls of the last two minutes on all members, by name",
+    flags: HOST_FLAGS,
+    examples: ["", "--json"],
+    notes:
+      `LIMIT is the most of any limit that one call used; ! marks more than half.
+The text of SQL statements needs the administrator's token.`,
+    run: (call) => call.send("/calls", formatCalls),
   },
   metrics: {
     takes: "",

@@ -15,6 +15,12 @@ const REQUOTED = new RegExp(
   `"([^"]*(?:""[^"]*)*)"|${COMMENT.source}|${QUOTED.source}`,
   "g",
 );
+const VALUE =
+  /x?'[^']*'?|\.?\d[\w.]*(?:(?<=e)[+-]\w+)?|(?:true|false)(?![\w$])/;
+const MASKED = new RegExp(
+  `(${COMMENT.source})|(${VALUE.source})|${QUOTED.source}|${WORD.source}`,
+  "gi",
+);
 const TRIGGER = /^(?:explain )?create (?:temp\w* )?trigger\b/i;
 const CONTROL =
   /^(begin|commit|end|rollback)(?: deferred| immediate| exclusive)?(?: transaction)?$/;
@@ -48,6 +54,19 @@ export function* findTokens(sql: string): Generator<[string, number]> {
   for (const { 1: token, index } of sql.matchAll(TOKEN)) {
     if (token !== undefined) yield [token, index];
   }
+}
+
+/**
+ * Replaces each literal and parameter of a valid statement with `?`, shortens
+ * lists of them to one, and drops the comments.
+ */
+export function withoutValues(sql: string): string {
+  const mask = (token: string, comment?: string, value?: string) =>
+    comment ? " " : value || /^[?:@$]/.test(token) ? "?" : token;
+  return sql.replace(MASKED, mask).replace(/\s+/g, " ").trim()
+    .replace(/(?<=\() | (?=[,)])|(?<=\?)\?|(?<=[(,=<>] ?)[+-] ?(?=\?)/g, "")
+    .replace(/(?<=\?), ?\?/g, "")
+    .replace(/(?<=\(\?\)), ?\(\?\)/g, "");
 }
 
 /** Recognizes a statement that begins or ends a transaction. */

@@ -111,8 +111,13 @@ export interface MeasuredWrite {
 export interface HostMetrics {
   /** A member of this group has started on the host. */
   add(group: MeasuredGroup): void;
-  /** Called for each proposal. Returns `null` if it should not be measured. */
-  startWrite(group: GroupId): MeasuredWrite | null;
+  /**
+   * Called for each proposal, with the name of its command if the machine defines
+   * one. Returns `null` if it should not be measured.
+   */
+  startWrite(group: GroupId, name?: string): MeasuredWrite | null;
+  /** Like `startWrite`, for a query, which has no stages. */
+  startRead?(group: GroupId, name?: string): MeasuredWrite | null;
   /** A proposal or a read has succeeded after `ms` milliseconds. */
   succeeded?(call: "write" | "read", ms: number): void;
   /** A proposal or a read has failed. */
@@ -138,6 +143,17 @@ export function combineMetrics(
   second: Partial<HostMetrics>,
 ): HostMetrics {
   const both = [first, second];
+  const start =
+    (hook: "startRead" | "startWrite"): HostMetrics["startWrite"] =>
+    (group, name) => {
+      const one = first[hook]?.(group, name) ?? null;
+      const other = second[hook]?.(group, name) ?? null;
+      if (one === null || other === null) return one ?? other;
+      return {
+        reached: (stage) => [one, other].forEach((call) => call.reached(stage)),
+        ended: (error) => [one, other].forEach((call) => call.ended(error)),
+      };
+    };
   return {
     add: (group) => both.forEach((one) => one.add?.(group)),
     succeeded: (call, ms) => both.forEach((one) => one.succeeded?.(call, ms)),
@@ -145,16 +161,7 @@ export function combineMetrics(
     refused: (what, why) => both.forEach((one) => one.refused?.(what, why)),
     wrote: (ms) => both.forEach((one) => one.wrote?.(ms)),
     ticked: (lateMs) => both.forEach((one) => one.ticked?.(lateMs)),
-    startWrite(group) {
-      const one = first.startWrite?.(group) ?? null;
-      const other = second.startWrite?.(group) ?? null;
-      if (one === null || other === null) return one ?? other;
-      return {
-        reached: (stage) =>
-          [one, other].forEach((observer) => observer.reached(stage)),
-        ended: (error) =>
-          [one, other].forEach((observer) => observer.ended(error)),
-      };
-    },
+    startWrite: start("startWrite"),
+    startRead: start("startRead"),
   };
 }

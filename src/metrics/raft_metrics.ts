@@ -10,6 +10,7 @@ import {
   parseOptions,
   withMethods,
 } from "../codec/options.ts";
+import { type CallStats, findCallStats } from "../contracts/call_stats.ts";
 import { isRaftError } from "../contracts/errors.ts";
 import {
   findHost,
@@ -22,6 +23,7 @@ import {
 import type { GroupEvent, GroupStatus } from "../contracts/status.ts";
 import type { GroupId, Role } from "../core/types.ts";
 import { RecentRate } from "../util/recent_rate.ts";
+import { writeCallSeries } from "./call_series.ts";
 import { type Candidate, chooseNotable } from "./notable_groups.ts";
 import { formatLabels, Histogram, type Labels, MetricsText } from "./text.ts";
 import {
@@ -36,7 +38,9 @@ export interface RaftMetricsOptions {
   /**
    * An OpenTelemetry tracer. Each proposal gets a `raft propose` span, with an
    * event per stage: `appended` (the leader has it in its log), `stored` (on
-   * the disk of this member) and `committed` (on the disks of a quorum).
+   * the disk of this member) and `committed` (on the disks of a quorum). Each
+   * query gets a `raft read` span. The attribute `raft.call` has the name of a
+   * defined machine's command or query.
    *
    * @default {none}
    */
@@ -159,6 +163,7 @@ export class RaftMetrics implements HostMetrics {
   readonly #delays = new Histogram();
   /** The values of each counter, by their formatted labels. */
   readonly #counts = new Map<string, Map<string, number>>();
+  #callStats: CallStats | undefined;
   #writeCount = 0;
   /** When a write was last measured. */
   #measuredAt = -Infinity;
@@ -191,6 +196,7 @@ export class RaftMetrics implements HostMetrics {
     this.#writeHost(text);
     this.#writeProblems(text, groups);
     this.#writeMemory(text);
+    writeCallSeries(text, this.#callStats?.list() ?? []);
     writeGroupSeries(text, chooseNotable(this.#named(groups)));
     return text.toString();
   }
@@ -238,19 +244,30 @@ export class RaftMetrics implements HostMetrics {
       terms: new RecentRate(RANKING_MS),
     };
     this.#groups.set(group.group, tracked);
+    this.#callStats ??= findCallStats(group);
     void this.#follow(tracked);
   }
 
   /** @ignore */
-  startWrite(group: GroupId): MeasuredWrite | null {
+  startWrite(group: GroupId, name?: string): MeasuredWrite | null {
     // Time the stages only on the leader. Elsewhere, they would include
     // forwarding.
     const leads = this.#groups.get(group)?.role === "leader";
     const stages = leads && this.#isSampled() ? this.#stages : null;
     if (stages === null && this.#tracer === undefined) return null;
-    const attributes = { "raft.group": group };
-    const span = this.#tracer?.startSpan("raft propose", { attributes });
-    return new WriteTimer(stages, span);
+    return new WriteTimer(stages, this.#startSpan("propose", group, name));
+  }
+
+  /** @ignore */
+  startRead(group: GroupId, name?: string): MeasuredWrite | null {
+    const span = this.#startSpan("read", group, name);
+    return span ? new WriteTimer(null, span) : null;
+  }
+
+  #startSpan(action: string, group: GroupId, name: string | undefined) {
+    return this.#tracer?.startSpan(`raft ${action}`, {
+      attributes: { "raft.group": group, ...name && { "raft.call": name } },
+    });
   }
 
   /** @ignore */

@@ -17,6 +17,11 @@ import { type Effects, ForeignKeys } from "./foreign_keys.ts";
 import { guardFunctions, narrow } from "./functions.ts";
 import { readPreview } from "./preview.ts";
 import { SqlError, SQLITE, withErrcode, withPlace } from "./sql_error.ts";
+import {
+  nameStatement,
+  ROW_STATEMENT,
+  type StatementMeter,
+} from "./statement_meter.ts";
 import type { Statement } from "./statements.ts";
 import type { SqlFunctions, SqlValue } from "./types.ts";
 import { escapeResults, readsWholeText, unescapeText } from "./whole_text.ts";
@@ -40,6 +45,7 @@ export type RawResult = readonly [
 export interface ConnectionOptions {
   readonly extensions?: readonly string[] | undefined;
   readonly setup?: ((connection: SqlFunctions) => void) | undefined;
+  readonly meter?: StatementMeter | undefined;
 }
 
 /** Methods that are missing from Deno 2.9's type declarations. */
@@ -50,6 +56,7 @@ interface NewerMethods {
   ): void;
 }
 type NewerStatement = StatementSync & { setReturnArrays(isOn: boolean): void };
+type Prepared = [statement: StatementSync, columns: string[], name: string];
 type Name = string | null;
 
 const MAX_PREPARED = 256;
@@ -60,7 +67,6 @@ const WRITER_PRAGMAS = [
   "wal_autocheckpoint = 0",
   `journal_size_limit = ${16 << 20}`,
 ];
-const ROW_STATEMENT = /^(?:select|with|values|insert|replace|update|delete)\b/i;
 /** Statements that may return rows and also write, so they must run to the end. */
 const MAY_WRITE = /^pragma\b|^(?!select\b)[^]*\breturning\b/i;
 
@@ -70,8 +76,9 @@ export class Connection {
   readonly #database: DatabaseSync & NewerMethods;
   readonly #isReader: boolean;
   readonly #cutsText: boolean;
-  readonly #prepared = new Map<string, [StatementSync, string[]]>();
+  readonly #prepared = new Map<string, Prepared>();
   readonly #own = new Map<string, StatementSync>();
+  readonly #meter: StatementMeter | undefined;
   #rules: Rules = {};
   /**
    * True if the latest transaction only read and wrote rows, with no PRAGMA or
@@ -94,8 +101,9 @@ export class Connection {
   constructor(
     path: string,
     mode: "read" | "write",
-    { extensions = [], setup }: ConnectionOptions,
+    { extensions = [], meter, setup }: ConnectionOptions,
   ) {
+    this.#meter = meter;
     this.#isReader = mode === "read";
     const database = new DatabaseSync(path, {
       readOnly: this.#isReader,
@@ -145,6 +153,19 @@ export class Connection {
 
   /** Runs one of the application's statements. */
   run(statement: Statement): RawResult {
+    // Migrations, an operator's SQL and the library's own queries are not counted.
+    const [, , , extent = this.#isReader ? "none" : "all"] = statement;
+    const isCounted = extent === "all" || extent === "first";
+    if (isCounted && !this.#rules.isIsolated) this.#meter?.start();
+    let result: RawResult | undefined;
+    try {
+      return result = this.#run(statement);
+    } finally {
+      this.#meter?.end(result && Math.max(result[1].length, result[2]));
+    }
+  }
+
+  #run(statement: Statement): RawResult {
     if (this.#isReader) {
       this.#isPlain = true;
       return [...this.#execute(statement), 0, 0];
@@ -322,7 +343,9 @@ export class Connection {
   #readRows(
     [sql, positional, named, extent]: Statement,
   ): [string[], SqlValue[][]] {
-    const [statement, columns] = this.#prepared.get(sql) ?? this.#admit(sql);
+    const [statement, columns, name] = this.#prepared.get(sql) ??
+      this.#admit(sql);
+    this.#meter?.setName(name);
     this.#isRunningUserSql = true;
     const rows: unknown = extent === "first" && !MAY_WRITE.test(sql)
       ? [statement.get(named, ...positional)].filter(Boolean)
@@ -351,7 +374,7 @@ export class Connection {
   }
 
   /** Prepares and checks one of the application's statements. */
-  #admit(sql: string): [StatementSync, string[]] {
+  #admit(sql: string): Prepared {
     this.#selectCount = 0;
     this.#effects = { written: new Set() };
     this.#isRunningUserSql = true;
@@ -369,8 +392,8 @@ export class Connection {
     const escaping = this.#cutsText && columns.length > 0 &&
       escapeResults(sql, described, this.#selectCount);
     if (escaping) statement = this.#prepare(escaping);
-    this.#prepared.set(sql, [statement, columns]);
-    return [statement, columns];
+    const name = nameStatement(sql);
+    return this.#prepared.getOrInsert(sql, [statement, columns, name]);
   }
 
   /** Records what a statement does, and returns the verdict for SQLite. */

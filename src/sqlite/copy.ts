@@ -22,6 +22,7 @@ import {
   PREFETCH_BLOCKS,
   type StateFile,
 } from "./files.ts";
+import type { StatementMeter } from "./statement_meter.ts";
 import { type StartWorker, startWorker, Thread } from "./thread.ts";
 
 const HEADER = { journalMode: 18, changeCounter: 24, validFor: 92 } as const;
@@ -34,6 +35,7 @@ export interface CopySource {
   readonly state: StateFile;
   readonly summary: Summary;
   readonly isApplying: boolean;
+  readonly createMeter: () => StatementMeter;
 }
 
 export interface CopyOptions extends Omit<EngineOptions, "mode" | "path"> {
@@ -71,7 +73,9 @@ export class FileCopy {
     if (this.#thread === undefined) {
       const { startWorker: start = startWorker, ...options } = this.#options;
       const path = resolveLinks(this.file.path);
-      this.#thread = new Thread(start({ ...options, path }));
+      const meter = this.source.createMeter();
+      const { running } = meter;
+      this.#thread = new Thread(start({ ...options, path, running }), meter);
     }
     this.#isConnected = true;
     return this.#thread;

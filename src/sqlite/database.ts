@@ -6,6 +6,7 @@
 import * as z from "zod/mini";
 import { resolveLinks } from "../../storage/node/file_system.ts";
 import { checkOptions } from "../codec/options.ts";
+import { findCallStats } from "../contracts/call_stats.ts";
 import { messageOf, RaftError } from "../contracts/errors.ts";
 import { READ_OPTIONS, WAIT_OPTIONS } from "../host/calls/call_options.ts";
 import type { WaitOptions } from "../host/options.ts";
@@ -59,6 +60,7 @@ export function createDatabase(
   const writer = new Writer(group, machine, settings);
   const context = { ...settings, group, machine, reader, writer };
   machine.sqlAccess = createSqlAccess(context);
+  machine.callStats = findCallStats(group);
   machine.purge = (options) => purge(context, options);
   return new MemberDatabase(context);
 }

@@ -9,6 +9,7 @@
 import { closeSync, openSync } from "node:fs";
 import { type FileCheck, pinFile } from "../../storage/node/file_guard.ts";
 import { BLOCK_BYTES } from "../codec/sqlite_blocks.ts";
+import { CallStats, type TakenCalls } from "../contracts/call_stats.ts";
 import { messageOf } from "../contracts/errors.ts";
 import type { SqlOutput } from "../contracts/sql_access.ts";
 import { viewOf } from "../util/bytes.ts";
@@ -24,6 +25,7 @@ import { importFile, limitGrowth, vacuum } from "./maintenance.ts";
 import { applyNext, type MigrationList } from "./migrations.ts";
 import { runScript } from "./operator.ts";
 import { type PlainOutcome, SqlError, SQLITE, toPlain } from "./sql_error.ts";
+import { StatementMeter } from "./statement_meter.ts";
 import type { Statement } from "./statements.ts";
 
 export interface EngineOptions {
@@ -32,6 +34,9 @@ export interface EngineOptions {
   readonly extensions?: readonly string[] | undefined;
   /** The URL of the module that defines the application's functions. */
   readonly setup?: string | undefined;
+  /** For the `StatementMeter`. The engine does not enforce the timeout. */
+  readonly timeoutMs?: number | undefined;
+  readonly running?: Uint16Array;
 }
 
 /** Statements for one transaction, which is rolled back if it ends too late. */
@@ -66,7 +71,9 @@ export class Engine {
   #isLimited = false;
 
   private constructor(options: LoadedOptions, now: () => number) {
-    this.#options = options;
+    const { running, timeoutMs } = options;
+    const meter = new StatementMeter(new CallStats(), timeoutMs, running);
+    this.#options = { ...options, meter };
     this.#now = now;
   }
 
@@ -240,6 +247,11 @@ export class Engine {
     if (busy !== 0n) throw new Error("SQLite has refused a checkpoint");
   }
 
+  /** Returns the counts of the statements that have run since the last call. */
+  takeCalls(): TakenCalls | undefined {
+    return this.#options.meter?.stats?.take();
+  }
+
   /** The next job opens a new connection. */
   disconnect(): void {
     this.#opened?.close();
@@ -292,15 +304,19 @@ export class Engine {
 /** A method of the engine and its arguments. */
 export type Job = readonly [method: keyof Engine, ...values: unknown[]];
 
+export type JobReply = PlainOutcome & { calls?: TakenCalls | undefined };
+
 /** Runs a job. Never rejects. */
 export async function runJob(
   opening: Promise<Engine>,
   [method, ...values]: Job,
-): Promise<PlainOutcome> {
+): Promise<JobReply> {
+  let engine: Engine | undefined;
   try {
-    const engine = await opening;
-    return { value: await Reflect.apply(engine[method], engine, values) };
+    engine = await opening;
+    const value = await Reflect.apply(engine[method], engine, values);
+    return { value, calls: engine.takeCalls() };
   } catch (error) {
-    return toPlain(error);
+    return { ...toPlain(error), calls: engine?.takeCalls() };
   }
 }

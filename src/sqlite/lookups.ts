@@ -7,6 +7,7 @@
 import { resolveLinks } from "../../storage/node/file_system.ts";
 import { Connection } from "./connection.ts";
 import type { SqlOutcome } from "./sql_error.ts";
+import type { StatementMeter } from "./statement_meter.ts";
 import type { Statement } from "./statements.ts";
 
 /**
@@ -22,8 +23,8 @@ export class Lookups {
   readonly #connection: Connection;
   readonly #verdicts = new Map<string, boolean>();
 
-  constructor(path: string) {
-    this.#connection = new Connection(resolveLinks(path), "read", {});
+  constructor(path: string, meter?: StatementMeter) {
+    this.#connection = new Connection(resolveLinks(path), "read", { meter });
   }
 
   /** Returns `null` unless the statement is a lookup. */

@@ -13,6 +13,7 @@ import { join } from "node:path";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 import { hashInteger } from "../codec/hash.ts";
 import { frameChunks, SnapshotFrameWriter } from "../codec/snapshot_frames.ts";
+import type { CallStats } from "../contracts/call_stats.ts";
 import {
   type PurgeWait,
   setInternals,
@@ -50,6 +51,7 @@ import { Lookups } from "./lookups.ts";
 import { Scratch } from "./scratch.ts";
 import { scrub } from "./scrub.ts";
 import type { SqlOutcome } from "./sql_error.ts";
+import { StatementMeter } from "./statement_meter.ts";
 import type { Statement } from "./statements.ts";
 
 /** Offset of the schema cookie in SQLite's file header. */
@@ -87,6 +89,9 @@ export class SqliteMachine
   onApplied: ((part?: Part, isAccepted?: boolean) => void) | undefined;
   /** Set when the database is open. */
   sqlAccess: SqlAccess | undefined;
+  /** Set when the database is open. */
+  callStats: CallStats | undefined;
+  readonly createMeter: () => StatementMeter;
   /** See `ErasureHooks.preparePurge`. Replaced when the database is open. */
   purge: (options: PurgeWait) => Promise<void> = () =>
     Promise.reject(closedError());
@@ -105,6 +110,8 @@ export class SqliteMachine
   constructor({ clock, directory, ...options }: MachineOptions) {
     const cache = new CacheDirectory(join(directory, "sqlite-cache"), clock);
     this.#directory = cache;
+    const { timeoutMs } = options;
+    this.createMeter = () => new StatementMeter(this.callStats, timeoutMs);
     this.reader = new FileCopy(this, cache, { ...options, mode: "read" });
     this.scratch = new Scratch(this, cache, { ...options, mode: "write" });
     this.#copies = [this.reader, this.scratch];
@@ -184,7 +191,7 @@ export class SqliteMachine
     try {
       const { state } = this;
       if (this.#lookups === undefined) state.guard(state.file.confirm);
-      this.#lookups ??= new Lookups(state.file.path);
+      this.#lookups ??= new Lookups(state.file.path, this.createMeter());
       return this.#lookups.run(statement);
     } catch (error) {
       return { error };

@@ -131,7 +131,8 @@ export async function openDatabase(
   );
   // Fail fast on an old runtime, a missing extension or a faulty `setup`.
   new Connection(":memory:", "read", { extensions }).close();
-  const engine = { extensions, setup: setup?.href };
+  const timeoutMs = limits?.timeoutMs ?? 10_000;
+  const engine = { extensions, setup: setup?.href, timeoutMs };
   if (setup !== undefined) await checkSetup(engine);
   const machine = new SqliteMachine({ clock, directory, ...engine });
   const group = await startMember({ ...member, clock, machine });
@@ -140,7 +141,7 @@ export async function openDatabase(
     createDatabase(group, machine, {
       clock,
       holdMs: scaleToElections(HOLD_MS, group),
-      timeoutMs: limits?.timeoutMs ?? 10_000,
+      timeoutMs,
       partBytes: Math.min(MAX_PART_BYTES, (entryBytes ?? Infinity) / 4),
     })
   );

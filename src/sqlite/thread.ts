@@ -6,15 +6,16 @@
  */
 import { Worker } from "node:worker_threads";
 import { messageOf, RaftError } from "../contracts/errors.ts";
-import type { Engine, EngineOptions, Job } from "./engine.ts";
+import type { Engine, EngineOptions, Job, JobReply } from "./engine.ts";
 import { closedError } from "./files.ts";
 import { fromPlain, type PlainOutcome } from "./sql_error.ts";
+import type { StatementMeter } from "./statement_meter.ts";
 import { SOURCE } from "./thread_source.ts";
 
 /** Answers the jobs of an engine in order. The simulator has its own. */
 export interface EngineWorker {
   postMessage(job: Job): void;
-  on(event: "message", listener: (outcome: PlainOutcome) => void): unknown;
+  on(event: "message", listener: (reply: JobReply) => void): unknown;
   on(event: "error" | "exit", listener: (cause: unknown) => void): unknown;
   terminate(): unknown;
 }
@@ -29,11 +30,16 @@ export function startWorker(workerData: EngineOptions): EngineWorker {
 export class Thread {
   readonly #worker: EngineWorker;
   readonly #waiting: ((outcome: PlainOutcome) => void)[] = [];
+  readonly #meter: StatementMeter | undefined;
   #ended: { readonly error: unknown } | undefined;
 
-  constructor(worker: EngineWorker) {
+  constructor(worker: EngineWorker, meter?: StatementMeter) {
     this.#worker = worker;
-    worker.on("message", (reply) => this.#waiting.shift()?.(reply));
+    this.#meter = meter;
+    worker.on("message", (reply) => {
+      for (const call of reply.calls ?? []) meter?.stats?.add(...call);
+      this.#waiting.shift()?.(reply);
+    });
     const die = (cause: unknown) => {
       const message = `A thread of the database has died: ${messageOf(cause)}`;
       this.stop(new RaftError("storageFailed", message, { cause }));
@@ -51,6 +57,7 @@ export class Thread {
     ...values: Parameters<Engine[Method]>
   ): Promise<Awaited<ReturnType<Engine[Method]>>> {
     if (this.#ended !== undefined) throw this.#ended.error;
+    this.#meter?.start();
     this.#worker.postMessage([method, ...values]);
     const outcome = fromPlain(
       await new Promise((resolve) => this.#waiting.push(resolve)),
@@ -61,6 +68,7 @@ export class Thread {
 
   /** Fails all jobs. A running statement continues until it ends by itself. */
   stop(error: unknown = closedError()): void {
+    if (!this.hasEnded) this.#meter?.abandon();
     this.#ended ??= { error };
     for (const resolve of this.#waiting.splice(0)) resolve(this.#ended);
     this.#worker.terminate();

@@ -27,6 +27,7 @@ import {
 import { clone, RpcChannel, type ThreadCall } from "./rpc_channel.ts";
 import { RemoteGroup, ViewClock } from "./remote_group.ts";
 import type { ServedState } from "./served_group.ts";
+import type { CallStats, TakenCalls } from "../contracts/call_stats.ts";
 import { portToThread, type WorkerThread } from "./threads.ts";
 import type {
   SharedOptions,
@@ -72,6 +73,7 @@ export class GroupThread {
   readonly #thread: WorkerThread;
   readonly #onEvent: (event: HostEvent) => void;
   readonly #log: Log;
+  readonly #callStats: CallStats;
   readonly #clock = systemClock();
   readonly #viewClock = new ViewClock(this.#clock);
   readonly #callSlot = createCallSlot();
@@ -102,7 +104,9 @@ export class GroupThread {
     thread: WorkerThread,
     onEvent: (event: HostEvent) => void,
     sink: LogSink | undefined,
+    callStats: CallStats,
   ) {
+    this.#callStats = callStats;
     this.#log = new Log(sink, `worker ${number}`);
     this.#number = number;
     this.#thread = thread;
@@ -110,8 +114,9 @@ export class GroupThread {
     const port = portToThread(thread, (reason) => this.#ended(reason));
     const served = {
       /** Called by the worker. Returns this thread's clock reading. */
-      report: (_context: ThreadCall, status = this.#status) => {
+      report: (_: ThreadCall, calls: TakenCalls, status = this.#status) => {
         this.#status = status;
+        for (const call of calls) callStats.add(...call);
         return this.#clock.now();
       },
       /** Called by the worker, because the watchdog belongs to this thread. */
@@ -202,6 +207,7 @@ export class GroupThread {
           electionMs: electionTicks * this.#tickMs,
           limits: options.limits,
           host: this,
+          callStats: this.#callStats,
           purgeDestroyed,
         }, view);
         this.#electionTicks = Math.max(this.#electionTicks, electionTicks);

@@ -4,6 +4,7 @@
  * @module
  */
 import { type CallShape, checkOptions, copyOptions } from "../codec/options.ts";
+import { CALL_STATS, type CallStats } from "../contracts/call_stats.ts";
 import { LAST_BACKUP, type LastBackup } from "../contracts/host_metrics.ts";
 import { DEFAULT_CONFIG } from "../core/config.ts";
 import { unlessAborted } from "../util/aborts.ts";
@@ -125,6 +126,7 @@ export interface RemoteGroupOptions {
   readonly number: number;
   readonly clock: ViewClock;
   readonly log: Log;
+  readonly callStats: CallStats;
   readonly electionMs: number;
   readonly limits: WorkerGroupSettings["limits"];
   readonly host: { readonly isDraining: boolean };
@@ -164,6 +166,7 @@ export class RemoteGroup<C, R, Q, A, E>
   readonly [PROBLEMS]: ProblemList;
   readonly [LAST_BACKUP]: LastBackup = { atMs: 0 };
   readonly [LOG]: Log;
+  readonly [CALL_STATS]: CallStats;
   readonly [ELECTION_MS]: number;
   /** The latest state of the member that this thread knows. */
   #view: ServedState;
@@ -183,6 +186,7 @@ export class RemoteGroup<C, R, Q, A, E>
   constructor(options: RemoteGroupOptions, view: ServedState) {
     this.#options = options;
     this[LOG] = options.log;
+    this[CALL_STATS] = options.callStats;
     this[ELECTION_MS] = options.electionMs;
     this[PROBLEMS] = new ProblemList(options.log);
     this.#view = view;

@@ -229,6 +229,8 @@ class GroupRunner<D> {
 
   /** Calls a method of a group or of one of its sessions. */
   invoke(context: ThreadCall, call: GroupCall): Promise<unknown> {
+    // A stale read needs no turn, but the next report must count it.
+    if (call.method === "read") this.#markChanged();
     return this.#group(call.number).invoke(context, call);
   }
 
@@ -395,7 +397,9 @@ class GroupRunner<D> {
       this.#groups.get(number)?.sendView();
     }
     const host = await this.#host?.catch(() => undefined);
-    const time = await this.#rpc.call<number>("report", [host?.status()]);
+    const calls = host && LocalHost.engineOf(host).limits.callStats.take();
+    const report = [calls ?? [], host?.status()];
+    const time = await this.#rpc.call<number>("report", report);
     this.#clockOffset = Math.max(this.#clockOffset, time - this.#clock.now());
   }
 }

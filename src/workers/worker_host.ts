@@ -8,6 +8,7 @@ import * as z from "zod/mini";
 import type { Message } from "../core/message.ts";
 import { ping } from "../core/quiesce.ts";
 import type { GroupId } from "../core/types.ts";
+import { CallStats } from "../contracts/call_stats.ts";
 import { copyEnvelope, versionField } from "../contracts/envelopes.ts";
 import { isRaftError, RaftError } from "../contracts/errors.ts";
 import { EVENT_OPTIONS } from "../host/calls/call_options.ts";
@@ -303,11 +304,14 @@ export class WorkerHost<M extends Machines = Machines>
     // thread.
     const shared = { ...others, workers, log: log === false ? log : undefined };
     const sink = toLogSink(log);
+    const callStats = new CallStats();
     // A declared field would appear in the API reference.
     Object.assign(this, { [LOG]: new Log(sink, `host ${this.address}`) });
     for (let number = 0; number < workers; number++) {
       const emit = (event: HostEvent) => this.#events.emit(event);
-      this.#threads.push(new GroupThread(number, newWorker(), emit, sink));
+      this.#threads.push(
+        new GroupThread(number, newWorker(), emit, sink, callStats),
+      );
     }
     const found = await Promise.all(this.#threads.map(async (thread) => (
       { thread, ...await thread.start(shared) }

@@ -7,6 +7,7 @@
  */
 import { adminApp } from "../../src/admin/mod.ts";
 import { processMetrics } from "../../src/admin/routes/process_metrics.ts";
+import { findCallStats } from "../../src/contracts/call_stats.ts";
 import { findProblemList } from "../../src/contracts/problem_list.ts";
 import { KvMachine } from "../../src/machines/kv/mod.ts";
 import { RaftMetrics } from "../../src/metrics/mod.ts";
@@ -28,6 +29,7 @@ export async function sampleLibrary(): Promise<Sample> {
   const follower = cluster.member(leader.id === 1 ? 2 : 1);
   const metrics = new RaftMetrics();
   metrics.add(follower);
+  findCallStats(follower)?.declare("command", "sample");
   await follower.stop();
   const problems = findProblemList(leader);
   // The test cluster would print the problem.

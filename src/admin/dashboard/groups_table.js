@@ -2,7 +2,6 @@
 
 /** Maximum number of rendered rows. Sorting and searching cover all groups. */
 const MAX_GROUP_ROWS = 100;
-const GROUPS_MS = 2_000;
 
 const { compare: compareNames } = new Intl.Collator("en", { numeric: true });
 
@@ -41,32 +40,14 @@ const GROUP_COLUMNS = [
 
 const groupSearch = $("#group-search");
 let groups = [];
-let order = { column: GROUP_COLUMNS.length - 1, direction: -1 };
-let groupsDueAt = 0;
-
-/**
- * Reloads the list of groups if that is due. The interval grows with the number
- * of groups.
- */
-// deno-lint-ignore no-unused-vars -- page.js calls it.
-async function refreshGroups() {
-  if (document.hidden || performance.now() < groupsDueAt) return;
-  groupsDueAt = Infinity;
-  try {
-    ({ groups } = await get("/groups", AbortSignal.timeout(4 * SILENT_MS)));
-    write($("#groups-error"), "");
-    showGroupTable();
-    showGroupChoice();
-  } catch (error) {
-    const message = describeError(error);
-    write($("#groups-error"), `The table is out of date: ${message}`);
-  }
-  groupsDueAt = performance.now() + Math.max(GROUPS_MS, groups.length);
-}
+const groupTable = new LiveTable("groups", GROUP_COLUMNS, 4, (data) => {
+  ({ groups } = data);
+  showGroupTable();
+  showGroupChoice();
+});
 
 function showGroupTable() {
   const wanted = groupSearch.value.toLowerCase();
-  const [, , compare] = GROUP_COLUMNS[order.column];
   const isExact = ({ selector }) => selector === groupSearch.value;
   const found = groups.filter(({ problems, selector }) =>
     [selector, labelGroup(selector), ...problems].some((text) =>
@@ -75,22 +56,11 @@ function showGroupTable() {
   ).sort((a, b) =>
     // Put an exact match first, because a short name can match more groups than
     // the table shows.
-    isExact(b) - isExact(a) || order.direction * compare(a, b) ||
+    isExact(b) - isExact(a) || groupTable.compare(a, b) ||
     b.writesPerSecond - a.writesPerSecond || b.bytes - a.bytes
   );
   const shown = found.slice(0, MAX_GROUP_ROWS);
-  const body = $("#groups tbody");
-  while (body.rows.length > shown.length) body.deleteRow(-1);
-  for (const [i, group] of shown.entries()) {
-    const row = body.rows[i] ?? body.insertRow();
-    for (const [j, [, toText]] of GROUP_COLUMNS.entries()) {
-      write(row.cells[j] ?? row.insertCell(), toText(group));
-    }
-  }
-  const direction = order.direction > 0 ? "ascending" : "descending";
-  for (const cell of $("#groups thead tr").cells) {
-    cell.ariaSort = cell.cellIndex === order.column ? direction : null;
-  }
+  groupTable.show(shown);
   const troubled = groups.filter(({ problems }) => problems.length > 0);
   const total = `${format(found.length)}${wanted && " found"}`;
   write(
@@ -101,14 +71,4 @@ function showGroupTable() {
   );
 }
 
-for (const [column, [title, , , first]] of GROUP_COLUMNS.entries()) {
-  const onclick = () => {
-    const direction = column === order.column ? -order.direction : first;
-    order = { column, direction };
-    showGroupTable();
-    $("#groups").scrollTop = 0;
-  };
-  $("#groups thead tr").appendChild(create("th", "", { scope: "col" }))
-    .append(create("button", title, { type: "button", onclick }));
-}
 groupSearch.oninput = showGroupTable;

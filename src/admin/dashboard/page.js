@@ -279,19 +279,25 @@ const charts = [
   return [figure, ...chart];
 });
 
+/** Draws values into the path of a chart, scaled to the largest one. */
+function plot(element, values) {
+  const most = Math.max(...values);
+  let path = "";
+  for (const [i, value] of values.entries()) {
+    // Leave a gap where there are no values.
+    if (value === null) continue;
+    const isNext = i > 0 && values[i - 1] !== null;
+    const y = (29 - value / (most || 1) * 28).toFixed(1);
+    path += `${isNext ? "L" : "M"}${i} ${y}${isNext ? "" : "h0"}`;
+  }
+  element.setAttribute("d", path);
+}
+
 function showCharts() {
   for (const [figure, kind, name, show] of charts) {
     const { failed, [name]: values } = cluster[kind];
     const most = Math.max(...values);
-    let path = "";
-    for (const [i, value] of values.entries()) {
-      // Leave a gap where there are no values.
-      if (value === null) continue;
-      const isNext = i > 0 && values[i - 1] !== null;
-      const y = (29 - value / (most || 1) * 28).toFixed(1);
-      path += `${isNext ? "L" : "M"}${i} ${y}${isNext ? "" : "h0"}`;
-    }
-    $("path", figure).setAttribute("d", path);
+    plot($("path", figure), values);
     const last = values.at(-1);
     write($(".now", figure), last === null ? "–" : show(last));
     const isFailing = name === "rate" && failed > 0;
@@ -330,7 +336,8 @@ function show(state) {
   showHealth(verdict.health, verdict.title, { ...verdict, links });
   showMembers();
   showCharts();
-  refreshGroups();
+  callTable.refresh();
+  groupTable.refresh();
 }
 
 /** Withdraws what the page has said about the present, which it no longer knows. */
@@ -344,7 +351,9 @@ function endLive() {
   }
   showMembers();
   for (const [figure] of charts) write($(".now", figure), "–");
-  write($("#groups-error"), "The table is out of date.");
+  for (const id of ["#calls-error", "#groups-error"]) {
+    write($(id), "The table is out of date.");
+  }
 }
 
 /** Reports the lost connection, and links to other members. */

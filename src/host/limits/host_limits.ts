@@ -9,6 +9,7 @@
  *
  * @module
  */
+import { CallStats } from "../../contracts/call_stats.ts";
 import { MAX_INDEX_MS } from "../../codec/batch.ts";
 import type { Transport } from "../../contracts/transport.ts";
 import type { Clock } from "../../util/clock.ts";
@@ -43,6 +44,8 @@ export class HostLimits {
   readonly shared: SharedLimits;
   /** The sizes of the groups' states. */
   readonly memory: StateMemory;
+  /** How much time and how much of their limits the calls use. */
+  readonly callStats: CallStats = new CallStats();
   readonly writeBacklog: HostBacklog = new HostBacklog();
   readonly readBacklog: HostBacklog = new HostBacklog();
   /** The snapshots that are being taken or sent. */

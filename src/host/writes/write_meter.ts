@@ -24,9 +24,12 @@ export class WriteMeter {
   }
 
   /** Calls `propose`, with a listener if the metrics sample this write. */
-  measure<T>(propose: (listener?: AppendListener) => Promise<T>): Promise<T> {
+  measure<T>(
+    propose: (listener?: AppendListener) => Promise<T>,
+    name?: string,
+  ): Promise<T> {
     const { engine: { metrics }, group } = this.#context;
-    const write = metrics?.startWrite(group) ?? null;
+    const write = metrics?.startWrite(group, name) ?? null;
     if (write === null) return propose();
     const committed = propose((progress) => {
       write.reached("appended");

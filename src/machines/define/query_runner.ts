@@ -44,7 +44,10 @@ import { copyAsCbor, copyValue } from "./store/values.ts";
  */
 export const MAX_ANSWER_BYTES = 16 << 20;
 
-type QuerySource = Pick<ForkSource, "problems" | "release" | "store" | "view">;
+type QuerySource = Pick<
+  ForkSource,
+  "counter" | "problems" | "release" | "store" | "view"
+>;
 
 /** Runs query handlers, and subscribes live queries to the ranges that they read. */
 export class QueryRunner {
@@ -90,7 +93,14 @@ export class QueryRunner {
     const { subscriber, wantsCbor } = query as HostQuery;
     const copyAnswer = wantsCbor ? copyAsCbor : copyValue;
     const reads = subscriber && new ReadSet();
-    const reply = this.#answer(call, at, reads?.add, copyAnswer);
+    let reply: Reply | undefined;
+    try {
+      reply = this.#answer(call, at, reads?.add, copyAnswer);
+    } finally {
+      const { counter, release } = this.#source;
+      const { name } = call;
+      if (release.queries.has(name)) counter.count("query", name, reply);
+    }
     if (subscriber && reads) this.#subscriptions.add(subscriber, reads);
     if (unpinned.size > 0) this.#provisional.set(reply, requestPins(unpinned));
     return reply;
@@ -102,7 +112,7 @@ export class QueryRunner {
     onRead: RangeListener | undefined,
     copyAnswer: typeof copyValue,
   ): Reply {
-    const { release, store, view, problems } = this.#source;
+    const { counter, release, store, view, problems } = this.#source;
     if (call.name === LIST_TABLES) {
       return { value: listTables(store, release.tables) };
     }
@@ -121,7 +131,7 @@ export class QueryRunner {
     const input = parseInput(handler, { ...call, input: copy }, problems);
     const transaction = this.#beginRead(onRead);
     const ctx = { cursor: at.cursor, caller: call.caller };
-    const budget = new WorkBudget(call.name, view.electionMs);
+    const budget = counter.budget = new WorkBudget(call.name, view.electionMs);
     transaction.pages = new PageBudget(budget, MAX_ANSWER_BYTES, Infinity);
     try {
       const value = view.run(transaction, () => {

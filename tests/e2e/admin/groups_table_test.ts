@@ -71,7 +71,7 @@ it(
       ["Name", names[3]],
     ] as const;
     for (const [name, first] of sorted) {
-      await page.getByRole("button", { name }).click();
+      await page.locator("#groups").getByRole("button", { name }).click();
       assertEquals(await top(), first);
     }
     await page.setViewportSize({ width: 360, height: 700 });

@@ -19,6 +19,7 @@ const READ = [
   "GET /groups/1/status",
   "GET /groups",
   "GET /metrics",
+  "GET /calls",
   "HEAD /dashboard/stream",
 ];
 const INSPECT = ["GET /members", "GET /explain", "GET /restart-plan"];
@@ -185,7 +186,7 @@ describe("The admin app", () => {
       "content-type": "application/json",
     };
     const withToken = { ...page, authorization: `Bearer ${TOKEN}` };
-    const harmless = reading.slice(0, -1);
+    const harmless = reading.slice(0, -2);
     assertEquals(await acceptedBy({ token: TOKEN }, withToken), ALL);
     // This could be DNS rebinding through the proxy.
     for (const headers of [page, withToken, { ...page, cookie: "id=1" }]) {
@@ -224,7 +225,7 @@ describe("The admin app", () => {
         { token: TOKEN },
         { ...own, ...foreign },
       );
-      assertEquals(accepted, reading.slice(0, -1));
+      assertEquals(accepted, reading.slice(0, -2));
     }
   });
 

@@ -10,7 +10,9 @@ import { describe, it } from "node:test";
 import { RaftHost } from "@balsa/raft";
 import { RaftMetrics } from "@balsa/raft/metrics";
 import { MemoryNetwork, MemoryStorage } from "@balsa/raft/testing";
+import { Hosts } from "../../support/catalog/hosts.ts";
 import { Journal } from "../../support/host/machines.ts";
+import { newShop } from "../../support/machines/shop.ts";
 
 describe("RaftMetrics with an OpenTelemetry tracer", () => {
   it("gives each proposal a span with its stages, below the caller's span", async () => {
@@ -60,5 +62,30 @@ describe("RaftMetrics with an OpenTelemetry tracer", () => {
     assertEquals(refused.status.code, SpanStatusCode.ERROR);
     context.disable();
     trace.disable();
+  });
+
+  it("names the spans of commands and queries, unless the name is unknown", async () => {
+    const exporter = new InMemorySpanExporter();
+    const provider = new TracerProvider({
+      spanProcessors: [new SimpleSpanProcessor({ exporter })],
+    });
+    const metrics = new RaftMetrics({ tracer: provider.getTracer("test") });
+    await using host = await new Hosts(1).startHost(1, { metrics });
+    host.addMetrics(new RaftMetrics());
+    const options = { group: 1, id: 1, members: [host.address] };
+    const shop = await host.startGroup({ ...options, machine: newShop() });
+    await shop.commands.add(1);
+    await shop.queries.scan(1);
+    await assertRejects(() => shop.read({ name: "unknown" }));
+    assertEquals(
+      exporter.getFinishedSpans().map((
+        { attributes, name, status },
+      ) => [name, attributes["raft.call"], status.code]),
+      [
+        ["raft propose", "add", SpanStatusCode.UNSET],
+        ["raft read", "scan", SpanStatusCode.UNSET],
+        ["raft read", undefined, SpanStatusCode.ERROR],
+      ],
+    );
   });
 });

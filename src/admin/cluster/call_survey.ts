@@ -1,0 +1,73 @@
+/**
+ * Sums the recent calls of all hosts. Commands run on the leader, and queries on
+ * any member, so no host knows them all.
+ *
+ * @module
+ */
+import * as z from "zod";
+import {
+  addCalls,
+  findCallStats,
+  noCalls,
+  recentSlots,
+} from "../../contracts/call_stats.ts";
+import { type CallsBody, callsSchema } from "../schemas.ts";
+import type { HostView } from "./host_view.ts";
+import { shareOperation } from "./share_operation.ts";
+
+type Calls = CallsBody["calls"];
+
+const RESPONSE_MS = 2_000;
+
+/** Returns a function that lists either each SQL statement, or only their sum. */
+export function callSurvey(
+  view: HostView,
+): (showsStatements: boolean) => Promise<CallsBody> {
+  const ask = shareOperation(view, "calls", {
+    input: z.null(),
+    output: callsSchema.shape.calls,
+    run: listOwn,
+  });
+  const askAll = async (): Promise<CallsBody> => {
+    const { id: self, members } = view.get().status();
+    const ids = [...new Set([self, ...members.map(({ id }) => id)])];
+    const reports = await Promise.all(
+      ids.map((id) =>
+        ask({ group: view.first, id, timeoutMs: RESPONSE_MS }, null)
+          .catch(() => undefined)
+      ),
+    );
+    const calls = sumByName(reports.flatMap((report) => report ?? []));
+    return { calls, missing: ids.filter((_, at) => !reports[at]) };
+  };
+  // Concurrent callers share one survey, so that they cannot flood the peers.
+  let asking: Promise<CallsBody> | undefined;
+  return async (showsStatements) => {
+    asking ??= askAll().finally(() => asking = undefined);
+    const { calls, missing } = await asking;
+    const hidden = showsStatements ? "sql" : "statement";
+    return { calls: calls.filter(({ kind }) => kind !== hidden), missing };
+  };
+}
+
+function listOwn(member: object): Calls {
+  return (findCallStats(member)?.list() ?? []).map((record) => {
+    const recent = recentSlots(record);
+    const slots = recent.map(({ calls, ms }) => [calls, ms]);
+    const { kind, name } = record;
+    return { kind, name, ...recent.reduce(addCalls, noCalls()), slots };
+  }).filter(({ calls }) => calls > 0);
+}
+
+function sumByName(calls: Calls): Calls {
+  const sums = new Map<string, Calls[number]>();
+  for (const call of calls) {
+    const sum = sums.getOrInsert(`${call.kind} ${call.name}`, call);
+    if (sum === call) continue;
+    addCalls(sum, call);
+    sum.slots = sum.slots.map((slot, at) =>
+      slot.map((value, part) => value + (call.slots[at]?.[part] ?? 0))
+    );
+  }
+  return [...sums.values()].sort((a, b) => b.ms - a.ms);
+}
