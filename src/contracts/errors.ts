@@ -34,10 +34,15 @@ export type RaftErrorCode =
   /** This member was removed, or has not joined yet. Ask another member. */
   | "notMember"
   /**
-   * This member is a witness, or its release cannot use the state. Ask another
-   * member.
+   * This member is a witness. Remote callers also get this code for
+   * `releaseRefused`, with a message that says so. Ask another member.
    */
   | "noState"
+  /**
+   * The release of this member or its leader was refused, because it cannot use the
+   * stored data. Ask another member, and roll the release back or correct it.
+   */
+  | "releaseRefused"
   /** A leadership transfer is in progress. Retry after an election timeout. */
   | "transferring"
   /**
@@ -416,6 +421,7 @@ const HTTP_STATUS: Readonly<Record<RaftErrorCode, RaftError["httpStatus"]>> = {
   noLeader: 503,
   notMember: 503,
   noState: 503,
+  releaseRefused: 503,
   transferring: 503,
   rechecking: 503,
   tooLarge: 413,
@@ -582,6 +588,30 @@ export function copyError(
   const data = { ...toErrorData(error), cause: error.cause, ...changes };
   if (data.message !== error.message) data.wording = undefined;
   return fromErrorData(data, data.cause);
+}
+
+/**
+ * Gives a `RaftError` the current stack. After an `await`, that stack lists the
+ * functions that wait for the call. The result is a copy, because one error can
+ * fail many calls. The reason of the caller's signal keeps its identity.
+ */
+export function withCallerStack(error: unknown, signal?: AbortSignal): unknown {
+  if (!isRaftError(error) || error === signal?.reason) return error;
+  const { stack: _, ...fields } = Object.getOwnPropertyDescriptors(error);
+  const copy = new RaftError(error.code, error.message);
+  return Object.defineProperties(copy, fields);
+}
+
+/** Awaits a call, and applies {@linkcode withCallerStack} to its error. */
+export async function traceCall<T>(
+  call: Promise<T>,
+  options: { readonly signal?: AbortSignal | undefined } | undefined,
+): Promise<T> {
+  try {
+    return await call;
+  } catch (error) {
+    throw withCallerStack(error, options?.signal);
+  }
 }
 
 /** Creates an error whose message is `${action}: ${reason}`. */

@@ -16,6 +16,7 @@ import { UNCONVERTIBLE } from "../contracts/state_machine.ts";
 import { joinBytes } from "../util/bytes.ts";
 import type { TimerClock } from "../util/clock.ts";
 import { formatBytes } from "../util/format_bytes.ts";
+import { isInstance } from "../util/realm.ts";
 import { sleep, within } from "../util/timers.ts";
 
 const ACTION = "Cannot read the request";
@@ -64,6 +65,9 @@ interface Upload {
   readAt: number;
 }
 
+/** A request, or Hono's wrapper, which keeps a body that a middleware has read. */
+export type BodySource = Request | { raw: Request; bodyCache: object };
+
 /** Runs work when the host's budget admits it. */
 export type Admit = <T>(work: () => T) => Promise<Awaited<T>>;
 
@@ -88,7 +92,7 @@ export class BodyReader {
   }
 
   /** @throws {RaftError} Like {@linkcode read}, or if the body is not UTF-8. */
-  async text(request: Request, maxBytes: number): Promise<string> {
+  async text(request: BodySource, maxBytes: number): Promise<string> {
     const decoder = new TextDecoder("utf-8", { fatal: true });
     let text = "";
     await this.read(request, maxBytes, (chunk, { isLast }) => {
@@ -103,7 +107,7 @@ export class BodyReader {
   }
 
   /** @throws {RaftError} Like {@linkcode read}. */
-  async bytes(request: Request, maxBytes: number): Promise<Uint8Array> {
+  async bytes(request: BodySource, maxBytes: number): Promise<Uint8Array> {
     const chunks: Uint8Array[] = [];
     await this.read(request, maxBytes, (chunk) => chunks.push(chunk));
     return chunks.length === 1 ? chunks[0] as Uint8Array : joinBytes(chunks);
@@ -111,17 +115,22 @@ export class BodyReader {
 
   /** @throws {RaftError} If the body is too large, too slow or cut short. */
   async read(
-    request: Request,
+    source: BodySource,
     maxBytes: number,
     take: (chunk: Uint8Array, position: { isLast: boolean }) => void,
   ): Promise<void> {
+    const request = "raw" in source ? source.raw : source;
     const { bodyUsed, headers } = request;
-    if (bodyUsed) {
-      throw new TypeError(`${ACTION}: a middleware has consumed its body`);
-    }
     const length = Number(headers.get("content-length") ?? NaN);
     checkLength(length, maxBytes);
     try {
+      if (bodyUsed) {
+        const kept = await readKept(source, length);
+        checkLength(kept.length, maxBytes);
+        checkComplete(kept.length, length);
+        if (Number.isNaN(length)) checkEndIsKnown(headers, kept.length);
+        return take(kept, { isLast: true });
+      }
       // The HTTP server reads no more than a declared length, and streams are slow.
       if (length <= UNCOUNTED_BYTES && !headers.has("transfer-encoding")) {
         const whole = request.arrayBuffer();
@@ -319,6 +328,24 @@ export function checkValueCount(json: string): void {
   throw refusal(
     "tooLarge",
     `it has more than ${MAX_INPUT_VALUES} values. Split it, or encode a large document as a string`,
+  );
+}
+
+/** @throws {RaftError} Unless Hono has the exact bytes of a consumed body. */
+async function readKept(from: BodySource, size: number): Promise<Uint8Array> {
+  // Hono derives the other entries of its cache from the first.
+  const [first] = Object.values("raw" in from ? from.bodyCache : {});
+  const body: unknown = await first;
+  if (isInstance(body, ArrayBuffer)) return new Uint8Array(body);
+  if (typeof body === "string") {
+    // Decoding has replaced any bytes that are not UTF-8.
+    const bytes = new TextEncoder().encode(body);
+    const isExact = size ? bytes.length === size : !body.includes("\uFFFD");
+    if (isExact) return bytes;
+  }
+  throw refusal(
+    "unsupported",
+    "a middleware has consumed its body, and the exact bytes are lost. Let the middleware read c.req.raw.clone()",
   );
 }
 

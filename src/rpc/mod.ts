@@ -166,7 +166,7 @@ export function rpcApp(source: object, options: object): HonoApp {
   return new Hono()
     .post(
       base + ROUTE,
-      serve(({ req }) => server.call(req.raw, undefined, req.param("group"))),
+      serve(({ req }) => server.call(req, undefined, req.param("group"))),
     )
     .get(
       base + ROUTE,

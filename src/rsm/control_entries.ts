@@ -143,7 +143,10 @@ export interface ChecksumEntry {
   readonly copiedFrom: readonly MemberId[];
 }
 
-/** The error codes with which a leader can refuse a request. */
+/**
+ * The error codes with which a leader can refuse a request. The list is part of the
+ * log's format, so other codes are stored as `machineFailed`.
+ */
 const REFUSAL_CODES = [
   "invalidCommand",
   "machineFailed",

@@ -58,9 +58,9 @@ export function incompatibleError(
   if (isOutdated(versions)) return outdatedError(action, versions);
   if (versions?.problem === undefined) return undefined;
   return actionError(
-    "machineFailed",
+    "releaseRefused",
     `Cannot ${action}`,
-    phrase`the member's release cannot use the state. Roll it back or correct it (${
+    phrase`the member's release was refused, because it cannot use the state. Roll it back or correct it (${
       phraseRefusal(versions)
     })`,
   );

@@ -9,7 +9,7 @@ import { readGroupNumbers } from "../catalog/restore/group_backup.ts";
 import type { BackupReader } from "../codec/backup_format.ts";
 import { readBackup } from "../codec/backup_set.ts";
 import { callback, parseOptions, wholeNumber } from "../codec/options.ts";
-import { isRaftError, RaftError } from "../contracts/errors.ts";
+import { copyError, isRaftError, RaftError } from "../contracts/errors.ts";
 import type { ExtendedMachine } from "../contracts/state_machine.ts";
 import { DEFAULT_CONFIG } from "../core/config.ts";
 import { MachineRunner } from "../rsm/machine_runner.ts";
@@ -168,7 +168,8 @@ async function checkGroup(
   defined.checkRelease(maxEntryBytes, true);
   do runner.checkRelease(maxEntryBytes); while (defined.isScanning());
   const error = incompatibleError("serve it", runner.versions);
-  if (error !== undefined) throw error;
+  if (error?.code === "outdated") throw error;
+  if (error !== undefined) throw copyError(error, { code: "machineFailed" });
 }
 
 /** @param failures The errors, keyed by each group's quoted name or its number. */

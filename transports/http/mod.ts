@@ -80,7 +80,8 @@ export interface HttpTransportOptions
    * Whether another server listens on the host's address and passes its
    * requests to `fetch`. Cannot be combined with `tls`, because a request does
    * not contain the certificate of its sender. Needs `secret` or `insecure`,
-   * because the clients of that server can reach the transport.
+   * because the clients of that server can reach the transport. No middleware may
+   * read the body of these requests: it never ends, so every handshake would time out.
    *
    * @default {false}
    */

@@ -173,7 +173,7 @@ export class HostView {
     return { stateBytes: memory.usedBytes, maxStateBytes: memory.maxBytes };
   }
 
-  /** Returns the groups in which this host has not caught up. */
+  /** Returns the groups in which this host is not ready. */
   unready(): ViewedGroup[] {
     return this.list().filter(({ member }) => !member || !isHealthy(member));
   }
@@ -308,5 +308,5 @@ export function releaseProblem(member: AnyGroup): string | null {
   }
   return versions.problem === undefined
     ? null
-    : "the member's release cannot use the stored data";
+    : "the member's release was refused, because it cannot use the stored data";
 }

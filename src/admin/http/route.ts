@@ -138,11 +138,12 @@ export function post<const Path extends string>(
   const { middleware, ...rest } = route("post", path, guard, "operate");
   const readAsJson = async ({ req }: Context) => {
     const headers = { ...req.header(), "content-type": "application/json" };
-    const body = await readText(bodies, req.raw, maxBytes) || "{}";
+    const body = await readText(bodies, req, maxBytes) || "{}";
     // The client may have held back the body until its token was revoked.
     guard.check(req, "operate");
     await bodies.admit(() => checkJson(body));
     req.raw = new Request(req.url, { method: "POST", headers, body });
+    req.bodyCache = {};
   };
   return {
     ...rest,
@@ -160,7 +161,7 @@ function checkJson(body: string): void {
 /** Fails with 413 if the body is too large, and with 400 if it is not UTF-8. */
 export function readText(
   bodies: BodyReader,
-  request: Request,
+  request: Context["req"],
   maxBytes: number,
 ): Promise<string> {
   return bodies.text(request, maxBytes).catch((error) => {

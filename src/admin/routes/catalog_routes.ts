@@ -166,7 +166,7 @@ export function addRestoreRoutes(app: OpenAPIHono, parts: Parts): void {
     responses: returns(uploadSchema),
   }, async (c) => {
     const part: Uint8Array[] = [];
-    await bodies.read(c.req.raw, MAX_PART_BYTES, (chunk) => part.push(chunk));
+    await bodies.read(c.req, MAX_PART_BYTES, (chunk) => part.push(chunk));
     // Check again, because the token may have been revoked during the upload.
     guard.check(c.req, "operate");
     const upload = uploads.get(c.req.valid("param").upload);

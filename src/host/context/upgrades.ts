@@ -15,6 +15,7 @@ import type { MachineVersions } from "../../contracts/state_machine.ts";
 import type { RawNode } from "../../core/raw_node.ts";
 import { dataVoters, jointVote } from "../../core/tracker.ts";
 import type { MemberId, Term } from "../../core/types.ts";
+import type { Envelope } from "../../contracts/transport.ts";
 import { isIncompatible } from "../../rsm/versions.ts";
 import type { Peers } from "../peers/peers.ts";
 
@@ -105,6 +106,12 @@ export class Upgrades {
       );
   }
 
+  /** Returns what this member knows about the release of a member. */
+  releaseOf(id: MemberId): Envelope["releaseState"] {
+    const { core, peers, runner: { versions } } = this.#options;
+    return id === core.id ? classifyRelease(versions) : peers.releaseState(id);
+  }
+
   /**
    * Of two members, the one with the lower rank should lead. The rank is
    * `Infinity` if the member is outdated, refused or of an unknown version.
@@ -114,9 +121,7 @@ export class Upgrades {
     if (versions === null) return 0;
     const version = id === core.id ? versions.own : peers.versionOf(id);
     if (version === null || version < versions.stored) return Infinity;
-    const state = id === core.id
-      ? classifyRelease(versions)
-      : peers.releaseState(id);
+    const state = this.releaseOf(id);
     if (state === "refused") return Infinity;
     // A draining member would only hand the leadership back, and then stop.
     if (state === "draining") return Number.MAX_SAFE_INTEGER;

@@ -564,7 +564,12 @@ export class Proposals<R> {
     } else if (outcome.type === "refused") {
       this.#calls.fail(proposal, outcome.error);
     } else if (outcome.type === "leaderRefused") {
-      this.#refuse(proposal, refusedByLeader(outcome.code, outcome));
+      // The log has no code for a refused release.
+      const { core, upgrades } = this.#context;
+      const isRefused = outcome.code === "machineFailed" &&
+        upgrades.releaseOf(core.leader ?? core.id) === "refused";
+      const code = isRefused ? "releaseRefused" : outcome.code;
+      this.#refuse(proposal, refusedByLeader(code, outcome));
     } else if (outcome.type === "deferred") this.#retry(proposal);
     else if (outcome.type === "none") {
       // The machine has its own disk and had already applied this command

@@ -322,7 +322,7 @@ export function toFailure(
   const hint = known !== undefined
     ? "from a proxy or middleware"
     : status === 500
-    ? "(did authorize throw?). See the server's log"
+    ? "(did authorize throw, or a middleware parse the CBOR body as JSON?). See the server's log"
     : `instead of a response of rpcApp, after appending ${ROUTE}`;
   const redirect = describeRedirect(response, address + ROUTE);
   const got = redirect === undefined

@@ -127,6 +127,7 @@ const PUBLIC_MESSAGE_CODES: readonly RaftErrorCode[] = [
   "tooManyKeys",
   "tooSlow",
   "unknownCommand",
+  "unsupported",
   "unsupportedProtocol",
 ];
 
@@ -145,7 +146,9 @@ const REASONS: Partial<Record<RaftErrorCode, string>> = {
   sessionExpired: "the group no longer knows whether it has run the command",
   groupDeleted: "the group was deleted or replaced",
   noLeader: "the member is starting, is checking its release or has no leader",
-  noState: "the member is a witness, or its release cannot use the state",
+  noState: "the member is a witness",
+  releaseRefused:
+    "the member's release was refused, because it cannot use the stored data. The server's log and `balsa explain` say why",
   groupMoving: "the group is moving to another cluster",
   groupMoved: "the group has moved to another cluster",
   unknownGroup: "this cluster has no group with this name",
@@ -308,7 +311,8 @@ function explain(
   return PUBLIC_MESSAGE_CODES.includes(code)
     ? { code, issues, message: clip(message, MAX_REFUSAL_LENGTH) }
     : {
-      code,
+      // A client fails over only after a code that its own release knows.
+      code: code === "releaseRefused" ? "noState" : code,
       issues: undefined,
       movedTo,
       message: `Cannot serve the call: ${reason}`,

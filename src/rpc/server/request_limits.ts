@@ -7,7 +7,7 @@
  */
 import { MAX_QUERY_BYTES } from "../../codec/value_size.ts";
 import { isRaftError, RaftError } from "../../contracts/errors.ts";
-import type { BodyReader } from "../../http/body_reader.ts";
+import type { BodyReader, BodySource } from "../../http/body_reader.ts";
 import { formatBytes } from "../../util/format_bytes.ts";
 import { hasCborBody } from "./bodies.ts";
 import { MAX_JSON_BYTES } from "../protocol.ts";
@@ -26,7 +26,7 @@ interface CallLimits {
 }
 
 /** Returns CBOR as bytes, and anything else as text. Throws like `BodyReader`. */
-export type RequestReader = (request: Request) => Promise<string | Uint8Array>;
+export type RequestReader = (from: BodySource) => Promise<string | Uint8Array>;
 
 export function createRequestReader(
   reader: BodyReader,
@@ -36,7 +36,7 @@ export function createRequestReader(
   const maxCborBytes = Math.max(maxEntryBytes, queryBytes) + ENVELOPE_BYTES;
   reader.makeRoomFor(maxCborBytes);
   return async (request) => {
-    const isCbor = hasCborBody(request);
+    const isCbor = hasCborBody("raw" in request ? request.raw : request);
     try {
       return isCbor
         ? await reader.bytes(request, maxCborBytes)

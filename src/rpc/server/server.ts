@@ -9,7 +9,7 @@ import { callback, parseOptions } from "../../codec/options.ts";
 import { isRaftError, type ProposalOutcome } from "../../contracts/errors.ts";
 import { internalsOf } from "../../contracts/machine_internals.ts";
 import type { CallNames } from "../../contracts/named_calls.ts";
-import { BodyReader } from "../../http/body_reader.ts";
+import { BodyReader, type BodySource } from "../../http/body_reader.ts";
 import {
   accessOf,
   catalogAccessOf,
@@ -140,14 +140,15 @@ export class RpcServer {
   }
 
   /** Rejects if `authorize` throws, which the application's `onError` handles. */
-  async call(request: Request, pipe?: FeedPipe, group = ""): Promise<Response> {
+  async call(from: BodySource, pipe?: FeedPipe, group = ""): Promise<Response> {
+    const request = "raw" in from ? from.raw : from;
     const target = this.#select(group);
     let outcome: ProposalOutcome | undefined = "notAppended";
     let release: (() => void) | undefined;
     let ticket: GateTicket | undefined;
     try {
       // Read the body first: the server closes a connection with an unread body.
-      const sent = await this.#read(request);
+      const sent = await this.#read(from);
       checkContentType(request);
       release = this.#large.holdRequest(sent);
       const isQuery = (name: string) =>

@@ -352,7 +352,8 @@ export class SimClients {
     );
     const { marks, time } = this.#group;
     if (
-      reply.outcome !== "ok" && isRaftError(reply.error, "machineFailed") &&
+      reply.outcome !== "ok" && isRaftError(reply.error) &&
+      ["machineFailed", "releaseRefused"].includes(reply.error.code) &&
       !handlers?.mayBeRefused &&
       // The error for a refused release has no `cause`, but that for a bug has.
       !(handlers?.hasExceededQuota && reply.error.cause === undefined)

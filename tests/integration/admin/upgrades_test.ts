@@ -33,7 +33,7 @@ it("the admin app reports incompatible releases, and when an upgrade becomes irr
     await cluster.member(2).commands.increment();
     adminApp(cluster.member(2), { token: TOKEN });
     adminApp(cluster.member(3), { token: TOKEN });
-    await assertIncompatible(3, "cannot use");
+    await assertIncompatible(3, "was refused, because it cannot use");
 
     for (const id of [1, 2, 3]) {
       const app = await deploy(id, 2);

@@ -266,7 +266,7 @@ function addSqlRoute(
       } is not from openDatabase()`;
       throw new HttpError(404, "noTables", message);
     }
-    const sql = await readText(bodies, c.req.raw, MAX_SQL_BYTES);
+    const sql = await readText(bodies, c.req, MAX_SQL_BYTES);
     // The client may have held back the body until its token was revoked.
     guard.check(c.req, "operate");
     const write = async () => {

@@ -354,7 +354,7 @@ describe("a group whose members all get a new release at once", () => {
         const error = await assertRejects(() =>
           world.value(follower.commands.clear())
         );
-        assertCode(error, "machineFailed", "seats[5]");
+        assertCode(error, "releaseRefused", "seats[5]");
         assert(trio.members.every((member) => !member.status().ready));
         const old = await trio.restart(follower.id, release());
         await world.advance(5_000);

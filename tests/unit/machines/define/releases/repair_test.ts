@@ -68,7 +68,7 @@ describe("a repair", () => {
       await world.advance(5_000);
       const member = present(trio.members[0]);
       const refusal = member.commands.connect().catch((error) => error);
-      assertCode(await world.value(refusal), "machineFailed");
+      assertCode(await world.value(refusal), "releaseRefused");
       const input = setFirst(await startWithBadRow(), GOOD);
       await world.value(member.propose({ name: REPAIR, input } as never));
       await world.advance(1_000);
