@@ -132,14 +132,22 @@ export interface GroupStatus {
    */
   readonly staleMs: number | null;
   /**
-   * True if the member can reach a leader and has applied everything that was
-   * committed when the leader sent its last message. A member that is slightly
-   * behind is also ready if its `staleMs` is below the election timeout. A member
-   * whose release is older than the state (see `versions`) is never ready, and
-   * neither is one that is `draining`. A staging member is ready only when it has
-   * become a voter, so that a rollout does not stop the next voter too early.
+   * True if the member serves calls, however busy it is. Use it for health checks.
+   *
+   * It is false while the member cannot reach a leader, and until it has applied
+   * what it missed in that time or before its start. It is also false while the
+   * member is `draining`, has stopped, installs a snapshot, is behind because no
+   * entries arrive or its disk or machine hangs, or runs a release that cannot use the state (see
+   * `versions`). A staging member is ready only when it has become a voter, so that
+   * a rollout does not stop the next voter too early.
    */
   readonly ready: boolean;
+  /**
+   * True if the member cannot reach a leader, or has yet to apply entries that the
+   * leader has committed and its `staleMs` is not below the election timeout. A busy
+   * member can be both `ready` and `behind`.
+   */
+  readonly behind: boolean;
   /** True once `drain` has been called on this member or its host. */
   readonly draining: boolean;
   /**

@@ -12,7 +12,12 @@ import {
 } from "../codec/cbor.ts";
 import { checkOptions } from "../codec/options.ts";
 import { checkSize, classifyRefusal, MAX_VALUES } from "../codec/value_size.ts";
-import { isRaftError, messageOf, RaftError } from "../contracts/errors.ts";
+import {
+  isRaftError,
+  messageOf,
+  RaftError,
+  traceCall,
+} from "../contracts/errors.ts";
 import {
   type CallNames,
   type NamedCall,
@@ -260,7 +265,7 @@ class DurableCalls {
         return { error, retryAfterMs: Infinity };
       }
     };
-    return this.#failover.run({ ...wait, kind, send });
+    return traceCall(this.#failover.run({ ...wait, kind, send }), wait);
   }
 
   #toWait({ signal, timeoutMs = this.#context.timeoutMs }: WaitOptions): Wait {

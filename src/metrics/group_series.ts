@@ -53,7 +53,7 @@ const GAUGES: readonly Gauge[] = [
   ],
   [
     "ready",
-    "1 if the member has caught up and knows a leader.",
+    "1 if the member serves calls, however busy it is.",
     // A fenced group is never ready. Count it as ready here, because the
     // problem `groupMoving` already reports it.
     ({ fenced, leader, ready }) => ready || fenced && leader !== null ? 1 : 0,

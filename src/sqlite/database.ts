@@ -18,7 +18,7 @@ import type { SqliteMachine } from "./machine.ts";
 import { SqlReader } from "./reader.ts";
 import { Scope } from "./scope.ts";
 import { createSqlAccess, migrate, withLongTimeout } from "./scripts.ts";
-import { SqlError, withCallerStack } from "./sql_error.ts";
+import { SqlError, traceSql } from "./sql_error.ts";
 import {
   type Extent,
   parseScript,
@@ -141,7 +141,7 @@ class Handle implements Transaction {
     values?: SqlValues,
     options: QueryOptions = {},
   ): Promise<T[]> {
-    return await withCallerStack(this.#query<T>(sql, values, options, "all"));
+    return await traceSql(this.#query<T>(sql, values, options, "all"), options);
   }
 
   async get<T>(
@@ -150,7 +150,7 @@ class Handle implements Transaction {
     options: QueryOptions = {},
   ): Promise<T | undefined> {
     const query = this.#query<T>(sql, values, options, "first");
-    return (await withCallerStack(query))[0];
+    return (await traceSql(query, options))[0];
   }
 
   async batch<T>(
@@ -187,7 +187,7 @@ class Handle implements Transaction {
     options = checkOptions(action, options, TRANSACTION);
     const enter = (scope: Scope) => callback(new Handle(this.#context, scope));
     if (this.#scope) return await this.#scope.nest(enter, options);
-    return await withCallerStack(transact(this.#context, enter, options));
+    return await traceSql(transact(this.#context, enter, options), options);
   }
 
   async #query<T>(
@@ -207,11 +207,12 @@ class Handle implements Transaction {
   }
 
   #write(statements: Statement[], options: ExecOptions): Promise<RawResult[]> {
-    return withCallerStack(
+    return traceSql(
       this.#scope?.run(statements, options) ??
         this.#context.writer.submit(statements, options) as Promise<
           RawResult[]
         >,
+      options,
     );
   }
 }
@@ -231,14 +232,15 @@ class MemberDatabase extends Handle implements Database {
     options: ExecOptions = {},
   ): Promise<void> {
     options = checkOptions("Cannot migrate", options, WRITE);
-    await withCallerStack(
+    await traceSql(
       migrate(this.#context, scripts, withLongTimeout(options)),
+      options,
     );
   }
 
   async vacuum(options: WaitOptions = {}): Promise<void> {
     options = checkOptions("Cannot vacuum", options, WAIT_OPTIONS);
-    await vacuum(this.#context, options);
+    await traceSql(vacuum(this.#context, options), options);
   }
 
   async importOnce(path: string, wait: WaitOptions): Promise<void> {

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { withCallerStack } from "../contracts/errors.ts";
 import { brandClass } from "../util/brand.ts";
 import { isInstance } from "../util/realm.ts";
 
@@ -95,17 +96,20 @@ export function withPlace(error: unknown, at: number, count: number): unknown {
 }
 
 /** An error keeps the stack of the innermost call that it has passed through. */
-const traced = new WeakSet<SqlError>();
+const traced = new WeakSet<Error>();
 
 /** SQL runs in a queue, so the original stack of its errors omits the caller. */
-export async function withCallerStack<T>(call: Promise<T>): Promise<T> {
+export async function traceSql<T>(
+  call: Promise<T>,
+  options: { readonly signal?: AbortSignal | undefined },
+): Promise<T> {
   try {
     return await call;
-  } catch (error) {
-    if (error instanceof SqlError && !traced.has(error)) {
-      traced.add(error);
-      Error.captureStackTrace(error);
-    }
+  } catch (thrown) {
+    if (!isInstance(thrown, Error) || traced.has(thrown)) throw thrown;
+    if (thrown instanceof SqlError) Error.captureStackTrace(thrown);
+    const error = withCallerStack(thrown, options?.signal) as Error;
+    traced.add(error);
     throw error;
   }
 }

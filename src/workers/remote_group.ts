@@ -20,6 +20,7 @@ import {
   messageOf,
   type ProposalOutcome,
   RaftError,
+  withCallerStack,
 } from "../contracts/errors.ts";
 import type { Reply } from "../contracts/named_calls.ts";
 import { ELECTION_MS } from "../host/access.ts";
@@ -191,7 +192,7 @@ export class RemoteGroup<C, R, Q, A, E>
     this[PROBLEMS] = new ProblemList(options.log);
     this.#view = view;
     this.commands = bindCommands(this, view.names);
-    this.queries = bindQueries(this, view.names);
+    this.queries = bindQueries(this.read.bind(this), view.names);
     this.live = bindLive(
       (call, signal) => this.#stream("readLive", call, signal),
       view.names,
@@ -512,7 +513,9 @@ export class RemoteGroup<C, R, Q, A, E>
       return result;
     } catch (error) {
       const { closedBy } = rpc;
-      if (closedBy === null || error !== closedBy) throw error;
+      if (closedBy === null || error !== closedBy) {
+        throw withCallerStack(error, signal);
+      }
       throw stopError(status, closedBy, outcome("unknown"));
     }
   }

@@ -11,7 +11,7 @@ import type { AnyGroup } from "../../host/raft_group.ts";
 import { describeGroups } from "../../util/describe_groups.ts";
 import { nameGroup } from "../../util/group_selector.ts";
 import { noop } from "../../util/tasks.ts";
-import type { HostView } from "./host_view.ts";
+import type { HostView, ViewedGroup } from "./host_view.ts";
 import { type PeerOperation, shareOperation } from "./share_operation.ts";
 import { unavailable } from "../http_error.ts";
 import { RESERVATION_MS, shareReservations } from "./reservations.ts";
@@ -63,7 +63,9 @@ export function restartPlanner(
   timeoutMs: number,
 ): (list: MembersBody, stopping?: number) => Promise<RestartPlanBody> {
   const { change: reserve, findHolder } = shareReservations(view);
-  const plan = createPlanner(view, shareReadiness(view, findHolder), timeoutMs);
+  // A member must give up in time for its response to arrive.
+  const readiness = shareReadiness(view, findHolder, Math.ceil(timeoutMs / 2));
+  const plan = createPlanner(view, readiness, timeoutMs);
   return async (list, id) => {
     if (id === undefined) return await plan(list);
     const holder = crypto.randomUUID();
@@ -82,13 +84,15 @@ export function restartPlanner(
 function shareReadiness(
   view: HostView,
   findHolder: () => string | null,
+  timeoutMs: number,
 ): PeerOperation<null, z.infer<typeof readinessSchema>> {
   return shareOperation(view, "readiness", {
     input: z.null(),
     output: readinessSchema,
     hasState: true,
-    run(first) {
-      const [unready] = view.unready();
+    async run(first) {
+      const lagging = await findLagging(view, timeoutMs);
+      const [unready = lagging] = view.unready();
       const holder = findHolder();
       const unreadyGroup = unready?.member === first
         ? undefined
@@ -100,6 +104,25 @@ function shareReadiness(
       return { ready, hasCaughtUp, unreadyGroup, holder, versions, groups };
     },
   });
+}
+
+/**
+ * Returns a group in which this host is ready, but could not take over another
+ * voter's part in the quorum. A member that is behind proves that it could with a
+ * linearizable read, for which it needs every entry that is committed by now.
+ */
+async function findLagging(
+  view: HostView,
+  timeoutMs: number,
+): Promise<ViewedGroup | undefined> {
+  const failed = await Promise.all(
+    view.list().map(async (group) => {
+      const { behind, ready } = group.member?.status() ?? {};
+      if (!ready || !behind) return undefined;
+      return await group.member?.barrier({ timeoutMs }).then(noop, () => group);
+    }),
+  );
+  return failed.find((group) => group !== undefined);
 }
 
 function createPlanner(

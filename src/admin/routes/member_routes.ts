@@ -105,7 +105,7 @@ function addStatusRoutes(app: OpenAPIHono, parts: Parts): void {
   app.openapi({
     ...route("get", "/readyz", guard, "open"),
     summary:
-      "Succeeds if this member has caught up and is not shutting down. `groups=all` checks every group",
+      "Succeeds if this member serves calls, however busy it is, and is not shutting down. `groups=all` checks every group",
     request: {
       query: z.strictObject({ groups: z.enum(["first", "all"]).optional() }),
     },

@@ -35,10 +35,9 @@ export function mayNeedRemovedHost(
   if (groupOf(entry) === undefined) return false;
   const member = groups.findMember(entry);
   if (member === undefined) return true;
-  const { fenced, members, ready } = member.status();
-  // Before a member is ready, its configuration may be old or empty.
-  const isCurrent = fenced ? isHealthy(member) : ready;
-  if (!isCurrent || hasRemoved(members)) return true;
+  const { behind, members } = member.status();
+  // Until a member has caught up, its configuration may be old or empty.
+  if (behind || !isHealthy(member) || hasRemoved(members)) return true;
   // Voters that missed the removal may need the removed member's vote (H78).
   return !member.confirmRemovals();
 }

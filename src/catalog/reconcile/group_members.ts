@@ -65,11 +65,11 @@ export function planMembers(state: MembersState): MembersPlan | null {
 function findWanted(
   { address, catalog }: MembersState,
 ): WantedMembers | undefined {
-  const { conf: { removed }, id, members, ready } = catalog;
+  const { behind, conf: { removed }, id, members, ready } = catalog;
   // After all hosts have moved, a group can record the new addresses before
   // the catalog does. A lagging host may also have a stale membership.
   const own = members.find((member) => member.id === id);
-  const isCurrent = ready && own?.address === address;
+  const isCurrent = ready && !behind && own?.address === address;
   // A removed host's catalog is stale, but safe to follow: a group that this
   // host still leads cannot have a newer membership.
   return isCurrent || removed.includes(id) ? { members, removed } : undefined;

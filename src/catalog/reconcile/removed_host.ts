@@ -38,13 +38,13 @@ const SCHEMA = z.object({
   })),
 });
 
-/** Returns `null` if this host is not ready or is a witness. */
+/** Returns `null` if this host is not ready, is behind or is a witness. */
 export function toOverview(
-  { conf, id, members, ready }: GroupStatus,
+  { behind, conf, id, members, ready }: GroupStatus,
   entries: readonly CatalogEntry[],
   mayNeedRemovedHost: (entry: CatalogEntry) => boolean,
 ): Overview | null {
-  if (!ready || conf.witnesses.includes(id)) return null;
+  if (!ready || behind || conf.witnesses.includes(id)) return null;
   const groups = entries.filter((entry) => "group" in entry).map((entry) => ({
     name: ownerOf(entry),
     group: entry.group,

@@ -148,7 +148,9 @@ export class DraftBuilder {
     // The draft is not ready if the hosts that have failed were its quorum.
     const failure = this.#findFailure(voters, status);
     if (failure !== undefined) return failure;
-    if (!status.ready) return "its member on this host is not ready";
+    if (!status.ready || status.behind) {
+      return "its member on this host is not ready";
+    }
     this.#groups.reconcileMembersOf(group);
     const obstacle = this.#findMissingHosts(voters, status);
     // The drafts of other hosts may have taken the room in the meantime.

@@ -65,10 +65,10 @@ export class LiveQueries {
 
   /** False if the group may have committed writes without this member. */
   get isCurrent(): boolean {
-    const { quiesced, ready, staleMs } = this.#group.status();
+    const { behind, quiesced, ready, staleMs } = this.#group.status();
     // A quiesced member wakes up when it loses a connection (H107). On a healthy one,
     // `staleMs` reaches three heartbeats, each up to an election timeout apart.
-    return ready &&
+    return ready && !behind &&
       (quiesced || (staleMs ?? Infinity) < 4 * this.#context.electionMs);
   }
 

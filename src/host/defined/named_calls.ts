@@ -13,7 +13,7 @@ import {
   copyOptions,
 } from "../../codec/options.ts";
 import { checkInput, MAX_VALUE_BYTES } from "../../codec/value_size.ts";
-import { isRaftError } from "../../contracts/errors.ts";
+import { isRaftError, withCallerStack } from "../../contracts/errors.ts";
 import {
   type CallNames,
   checkTextOption,
@@ -89,7 +89,6 @@ export type LiveMethods<Call, Options> = Methods<Call, Options> extends
 
 interface CalledGroup {
   command(call: unknown, options?: ProposeOptions): Promise<Reply>;
-  read(query: unknown, options?: ReadOptions): Promise<unknown>;
 }
 
 const COMMAND_OPTIONS: CallShape<CommandOptions> = {
@@ -115,18 +114,22 @@ export function bindCommands<C>(
   names: CallNames | undefined,
 ): Methods<C, CommandOptions> {
   return bindMethods(names?.commands, async (call, given?: CommandOptions) => {
-    if (given === undefined) return unwrapReply(await group.command(call));
-    given = checkOptions(`Cannot call ${call.name}`, given, COMMAND_OPTIONS);
-    checkTextOption(call, given, "caller", "notAppended");
-    checkTextOption(call, given, "idempotencyKey", "notAppended");
-    const { caller, idempotencyKey, ...options } = given;
-    const own = { ...call, caller, idempotencyKey };
-    return unwrapReply(await group.command(own, options));
+    try {
+      if (given === undefined) return unwrapReply(await group.command(call));
+      given = checkOptions(`Cannot call ${call.name}`, given, COMMAND_OPTIONS);
+      checkTextOption(call, given, "caller", "notAppended");
+      checkTextOption(call, given, "idempotencyKey", "notAppended");
+      const { caller, idempotencyKey, ...options } = given;
+      const own = { ...call, caller, idempotencyKey };
+      return unwrapReply(await group.command(own, options));
+    } catch (error) {
+      throw withCallerStack(error, given?.signal);
+    }
   });
 }
 
 export function bindQueries<Q>(
-  group: CalledGroup,
+  read: (query: Q, options?: ReadOptions) => Promise<unknown>,
   names: CallNames | undefined,
 ): Methods<Q, NamedQueryOptions> {
   return bindMethods(
@@ -134,12 +137,16 @@ export function bindQueries<Q>(
     async (call, given?: NamedQueryOptions) => {
       call = copyQuery(call);
       given = copyOptions(given, QUERY_OPTIONS);
-      if (!isObject(given) || !("caller" in given)) {
-        return unwrapReply(await group.read(call, given));
+      try {
+        if (!isObject(given) || !("caller" in given)) {
+          return unwrapReply(await read(call as Q, given));
+        }
+        checkTextOption(call, given, "caller");
+        const { caller, ...options } = given;
+        return unwrapReply(await read({ ...call, caller } as Q, options));
+      } catch (error) {
+        throw withCallerStack(error, given?.signal);
       }
-      checkTextOption(call, given, "caller");
-      const { caller, ...options } = given;
-      return unwrapReply(await group.read({ ...call, caller }, options));
     },
   );
 }

@@ -20,17 +20,6 @@ export interface StatusSources {
   readonly snapshots: Snapshots;
 }
 
-/** See `ready` of `GroupStatus`. */
-export function isReady(
-  context: MemberContext,
-  { checks, freshness }: Pick<StatusSources, "checks" | "freshness">,
-  now: number,
-): boolean {
-  const { announcer } = context;
-  if (announcer.stopped !== null || checks.isSuspect) return false;
-  return isCaughtUp(context, freshness, now);
-}
-
 /** Returns true if the member has applied what its group has committed. */
 export function isCaughtUp(
   context: MemberContext,
@@ -47,8 +36,28 @@ export function isCaughtUp(
   return core.role === "leader"
     ? hasEarlierTerms &&
       (isRecent || appliedIndex >= core.commitIndex)
-    : core.liveLeader !== null && !context.isLeaderUnreachable &&
+    : context.hasLeader &&
       (isRecent || hasEarlierTerms && freshness.caughtUp(appliedIndex));
+}
+
+/**
+ * Returns true if a member that is behind is only busy: it has made up for its last
+ * time without a leader, and keeps applying the log. The size of its backlog does
+ * not matter, because overload would then make all members unready at once.
+ */
+function isOnlyBusy(
+  context: MemberContext,
+  { freshness, snapshots }: StatusSources,
+  { lastIndex, role, stalled, term }: CoreStatus,
+): boolean {
+  const { core, machineWatch, runner: { appliedIndex } } = context;
+  // A member that is behind with nothing to apply is not receiving the entries.
+  if (lastIndex <= appliedIndex) return false;
+  if (stalled || machineWatch.isStalled) return false;
+  if (snapshots.isReceiving || snapshots.isInstalling) return false;
+  return role === "leader"
+    ? core.termAt(appliedIndex) === term
+    : context.hasLeader && freshness.hasRejoined(appliedIndex);
 }
 
 /**
@@ -74,13 +83,15 @@ export function drained(status: GroupStatus): GroupStatus {
 /** Builds a status object that never changes. */
 export function describeMember(
   context: MemberContext,
-  { checks, freshness, gate, snapshots }: StatusSources,
+  sources: StatusSources,
   now: number,
 ): GroupStatus {
+  const { checks, freshness, gate, snapshots } = sources;
   const { announcer: { stopped }, quota } = context;
   // While a snapshot is being restored, the core has a higher applied index.
   const { appliedIndex, versions } = context.runner;
   const core = context.core.status();
+  const behind = !isCaughtUp(context, freshness, now);
   return {
     group: context.group,
     id: core.id,
@@ -103,7 +114,9 @@ export function describeMember(
     quiesced: core.quiesced,
     members: describeMembers(context, core, gate, now),
     staleMs: freshness.staleMs(now),
-    ready: isReady(context, { checks, freshness }, now),
+    ready: stopped === null && !checks.isSuspect &&
+      (!behind || isOnlyBusy(context, sources, core)),
+    behind,
     draining: false,
     versions,
     stopped,

@@ -3,7 +3,7 @@
  *
  * @module
  */
-import { isRaftError } from "../../contracts/errors.ts";
+import { isRaftError, traceCall } from "../../contracts/errors.ts";
 import type { ForwardableWait } from "../calls/pending_call.ts";
 import {
   type Admission,
@@ -28,18 +28,20 @@ export async function changeAfterBarrier<T, C, R, Q, A>(
   // A witness cannot confirm that its configuration is the newest one.
   const forward = wait.forward && !conf.witnesses.includes(id);
   if (role === "leader" || forward) {
-    await member.reads.barrier(wait).catch((error) => {
+    try {
+      await member.reads.barrier(wait);
+    } catch (error) {
       // The caller gets the reason of the signal, which may be a `RaftError`.
       wait.signal?.throwIfAborted();
       throw isRaftError(error) ? unconfirmedError(error) : error;
-    });
+    }
     member.assertRunning("notAppended");
   } else {
     // Wake up, or a quiesced follower would keep redirecting to a dead
     // leader.
     member.context.inTurn(() => member.core.wake());
   }
-  return await change({ ...wait, forward });
+  return await traceCall(change({ ...wait, forward }), wait);
 }
 
 /** Adds the server at `address` as a staging member, with an unused id. */

@@ -41,6 +41,11 @@ export class Freshness {
    * latest leader echoes a timestamp.
    */
   #earlierCommit: LogIndex = 0;
+  /**
+   * The first commit index that a leader has sent since this member last had no
+   * leader. `null` until then.
+   */
+  #rejoinIndex: LogIndex | null = null;
   /** Pending values of `#currentAt`, each valid once its index is applied. */
   #pendingTimes = new Milestones();
   /**
@@ -81,6 +86,7 @@ export class Freshness {
     const committed = message.type === "heartbeat"
       ? message.leaderCommit ?? message.commitIndex
       : message.commitIndex;
+    this.#rejoinIndex ??= committed;
     const { from, term } = message;
     if (this.#latest?.from !== from || this.#latest.term !== term) {
       this.#earlierCommit = this.#knownCommit;
@@ -140,6 +146,16 @@ export class Freshness {
     this.#lowWaterMark = now;
     this.#pendingTimes = new Milestones();
     this.#currentAt = null;
+  }
+
+  /** Records that the group may be committing entries without this member. */
+  lostLeader(): void {
+    this.#rejoinIndex = null;
+  }
+
+  /** Returns true if the entries that it missed without a leader are applied. */
+  hasRejoined(appliedIndex: LogIndex): boolean {
+    return appliedIndex >= (this.#rejoinIndex ?? Infinity);
   }
 
   /** Returns true if all entries known to be committed are applied. */

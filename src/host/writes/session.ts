@@ -9,7 +9,7 @@ import { type CallShape, checkOptions } from "../../codec/options.ts";
 import { addOnAbort, removeOnAbort } from "../../util/aborts.ts";
 import { noop } from "../../util/tasks.ts";
 import type { LogIndex } from "../../core/types.ts";
-import { isRaftError, RaftError } from "../../contracts/errors.ts";
+import { isRaftError, RaftError, traceCall } from "../../contracts/errors.ts";
 import { describeFound } from "../../util/describe_value.ts";
 import { encodeControlEntry } from "../../rsm/control_entries.ts";
 import type { SessionRef } from "../../rsm/session_ref.ts";
@@ -217,7 +217,11 @@ export class MemberSession<C, R> implements Session<C, R> {
     this.#nonce = uniqueInteger(() => context.clock.random());
   }
 
-  async propose(
+  propose(command: C, options?: SessionProposeOptions): Promise<Committed<R>> {
+    return traceCall(this.#propose(command, options), options);
+  }
+
+  async #propose(
     command: C,
     options: SessionProposeOptions = {},
   ): Promise<Committed<R>> {

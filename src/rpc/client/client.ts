@@ -5,6 +5,7 @@
  */
 import * as z from "zod/mini";
 import { abortSignal, checkOptions } from "../../codec/options.ts";
+import { withCallerStack } from "../../contracts/errors.ts";
 import {
   type NamedCall,
   type Reply,
@@ -160,7 +161,11 @@ async function enqueue(
       reject,
     });
   });
-  return await (signal ? unlessAborted(replied, signal) : replied);
+  try {
+    return await (signal ? unlessAborted(replied, signal) : replied);
+  } catch (error) {
+    throw withCallerStack(error, signal);
+  }
 }
 
 /**

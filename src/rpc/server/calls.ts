@@ -79,9 +79,9 @@ async function run(
     case "remove":
       return await member.changeMembership({ remove: [call.id] }, wait);
     case "commitIndex": {
-      const { quiesced, ready } = member.status();
+      const { behind, quiesced, ready } = member.status();
       // A quiesced member may have fallen behind the group without noticing.
-      if (quiesced || !ready) await member.barrier(wait);
+      if (quiesced || behind || !ready) await member.barrier(wait);
       return member.status().commitIndex;
     }
     case "status":
@@ -92,10 +92,7 @@ async function run(
 
 /** Makes an error retryable if it is due to the condition of this member. */
 export function toRemoteError<E>(member: AnyGroup, error: E): E | RaftError {
-  const { stopped, versions } = member.status();
-  if (stopped !== null) return asRetryable(error);
-  if (!isRaftError(error, "machineFailed") || !versions?.problem) return error;
-  return copyError(error, { code: "noState" });
+  return member.status().stopped === null ? error : asRetryable(error);
 }
 
 /**

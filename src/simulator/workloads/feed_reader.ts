@@ -75,8 +75,8 @@ export class FeedReader {
     if (this.#visit === undefined || this.#isPaused) return;
     const { handle, member: { core, handle: current, id } } = this.#visit;
     if (handle !== current || core === undefined) return;
-    const { appliedIndex, ready } = handle.status();
-    if (!ready) return;
+    const { appliedIndex, behind, ready } = handle.status();
+    if (!ready || behind) return;
     // The feed learns of entries in the same turn as the core.
     const index = Math.min(appliedIndex, core.appliedIndex);
     this.#group.feed.waits(id, this.#position, index);

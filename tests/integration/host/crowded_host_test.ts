@@ -431,7 +431,7 @@ describe("a write to a quiesced group on a crowded host", () => {
         }
       }
       const machines = world.places.map(() => new Slow());
-      const tuning = { quiesceTicks: 20, stallTicks: 0 };
+      const tuning = { quiesceTicks: 20 };
       const members = await world.group({ group: 50, machines, tuning });
       const leader = await world.leader(members);
       const follower = followerOf(members, leader);
@@ -451,10 +451,9 @@ describe("a write to a quiesced group on a crowded host", () => {
         assert(members.every((it) => isHealthy(it)), `write ${write}`);
         await world.advance(20);
       }
-      leader.propose("5000").catch(() => {});
-      await world.advance(3_000);
-      assert(!isHealthy(follower));
-      await world.advance(3_000);
+      leader.propose("9000").catch(() => {});
+      await world.until("the follower is unready", () => !isHealthy(follower));
+      await world.advance(9_000);
     }));
 
   it("renews a lease while slow writes overlap", () =>

@@ -12,6 +12,7 @@ import {
   SqlError,
   type Transaction,
 } from "@balsa/raft/sqlite";
+import { assertStacksNameCallers } from "../../../support/caller_stacks.ts";
 import { present } from "../../../support/present.ts";
 import { setupModule } from "../../../support/sqlite_setup.ts";
 import { temporaryDirectory } from "../../../support/temporary_directory.ts";
@@ -153,6 +154,24 @@ describe("A statement", () => {
       "statement 2 of 3",
     );
     await assertValues(db, []);
+  });
+
+  it("names its caller in the stack of a RaftError", async () => {
+    await using three = await openThree();
+    const db = three.leader;
+    await db.exec(TABLE);
+    three.cutOff(db);
+    const wait = { timeoutMs: 300 };
+    await assertStacksNameCallers({
+      run: () => db.run(INSERT, [1], wait),
+      batch: () => db.batch([[INSERT, [2]]], wait),
+      exec: () => db.exec("DELETE FROM t", wait),
+      all: () => db.all("SELECT * FROM t", [], wait),
+      get: () => db.get("SELECT * FROM t", [], wait),
+      transaction: () => db.transaction((tx) => tx.run(INSERT, [3]), wait),
+      migrate: () => db.migrate(["CREATE TABLE u (a)"], wait),
+      vacuum: () => db.vacuum(wait),
+    });
   });
 
   it("is refused on a witness", async () => {

@@ -358,7 +358,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "–",
     what: "a host that lags gives its groups old members",
     patches: [{
-      find: `isCurrent = ready && own?.address`,
+      find: `isCurrent = ready && !behind && own?.address`,
       replace: `isCurrent = own?.address`,
     }],
   },
@@ -367,7 +367,7 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "–",
     what: "`untilRemoved` resolves while a group needs a removed host",
     patches: [{
-      find: `if (!isCurrent || hasRemoved(members)) return true;`,
+      find: `if (behind || !isHealthy(member) || hasRemoved(members)) return true;`,
       replace: `return false;`,
     }],
   },

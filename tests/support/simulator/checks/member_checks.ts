@@ -486,15 +486,17 @@ class StatusChecks {
     if (++this.#ticks % STATUS_INTERVAL !== 0) return;
     const status = member.handle?.status();
     if (status === undefined || status.stopped !== null) return;
-    const { appliedIndex, ready, staleMs } = status;
-    if (ready) this.#checkReady(core, appliedIndex, staleMs ?? Infinity);
+    const { appliedIndex, behind, ready, staleMs } = status;
+    if (ready && !behind) {
+      this.#checkReady(core, appliedIndex, staleMs ?? Infinity);
+    }
     if (staleMs !== null) this.#checkAge(member, appliedIndex, staleMs);
   }
 
   /**
-   * A ready leader must have applied all commits of earlier terms. Any ready
-   * member must have applied those and the last commit index that its leader sent,
-   * or be less than an election timeout stale.
+   * Checks a ready member that is not `behind`. A leader must have applied all
+   * commits of earlier terms. Any member must have applied those and the last
+   * commit index that its leader sent, or be less than an election timeout stale.
    */
   #checkReady(core: RawNode, appliedIndex: LogIndex, staleMs: number): void {
     const isLeader = core.role === "leader";
