@@ -41,7 +41,7 @@ export const newQueue = defineMachine({
   commands: {
     add: {
       input: z.strictObject({
-        body: z.string().max(65_536),
+        body: z.string().max(65_536).regex(/\S/, "must not be empty"),
         maxAttempts: z.int().min(1).default(3),
       }),
       run({ jobs }, input, ctx) {

@@ -37,7 +37,8 @@ export class Queue extends Service {
   }
 
   async add(bytes: number, maxAttempts: number): Promise<boolean> {
-    const input = { body: "x".repeat(bytes), maxAttempts };
+    // The queue refuses an empty job.
+    const input = { body: "x".repeat(bytes || 1), maxAttempts };
     const { value: id } = await this.site
       .insert("producer", (it, options) => it.add(input, options));
     if (id) this.model.jobs.push({ id, attemptsLeft: maxAttempts });

@@ -1,7 +1,12 @@
 /** Tests the live page of the compiled job queue in a browser. */
 import { describe, it } from "node:test";
 import { type ClientFor, connect } from "@balsa/raft/client";
-import { assert, assertEquals, assertNotEquals } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertMatch,
+  assertNotEquals,
+} from "@std/assert";
 import type { Page, Request } from "playwright-core";
 import type { newQueue } from "../../../../examples/job_queue/machine.ts";
 import { decodeCbor } from "../../../../src/codec/cbor.ts";
@@ -82,7 +87,7 @@ async function addAfterFailure(page: Page, queue: ClientFor<typeof newQueue>) {
 
 async function press(page: Page, id: string): Promise<void> {
   await page.locator(id).click();
-  await page.locator(`${id}:enabled`).waitFor();
+  await page.locator(`${id}:focus:not([aria-disabled=true])`).waitFor();
 }
 
 describe("the live page of the job queue", () => {
@@ -97,9 +102,10 @@ describe("the live page of the job queue", () => {
         for (const [done, button] of ["#finish", "#abandon"].entries()) {
           const page = await open(url);
           await press(page, button);
-          await see(page, "#error", "Error: No job is ready. Add one first");
+          await see(page, "#error", "No job is ready. Add one first.");
           await queue.commands.add({ body: "later" });
           await see(page, "#ready", "1");
+          assertEquals(await page.locator("#error").innerText(), "");
           const stats = await queue.queries.stats();
           assertEquals(stats, { ready: 1, claimed: 0, dead: 0, done });
           await press(page, "#finish");
@@ -107,6 +113,48 @@ describe("the live page of the job queue", () => {
           assertEquals(await page.locator("#error").innerText(), "");
           await page.close();
         }
+      }),
+  );
+
+  it(
+    "refuses an empty job, keeps the focus, and removes outdated errors",
+    NEEDS_BROWSER,
+    () =>
+      withCluster({}, async ({ operator, servers }) => {
+        await operator.grow(servers.all.slice(0, 3));
+        const { url } = present(servers.members[0]);
+        const queue = connect<typeof newQueue>(`${url}/rpc`);
+        await using page = await open(url);
+        for (const [ready, body] of ["", "  "].entries()) {
+          await page.getByLabel("Job").fill(body);
+          await press(page, "#add");
+          await see(page, "#error", ".*must not be empty");
+          // Other users' jobs do not make this error outdated.
+          await queue.commands.add({ body: "other" });
+          await see(page, "#ready", `${ready + 1}`);
+          await see(page, "#error", ".*must not be empty");
+          await capture(page, "empty");
+          await page.getByLabel("Job").fill("mine");
+          assertEquals(await page.locator("#error").innerText(), "");
+        }
+
+        // A button ignores clicks until its command has finished.
+        await page.evaluate("finish.click(); finish.click()");
+        await see(page, "#done", "1");
+        await press(page, "#add");
+        const stats = await queue.queries.stats();
+        assertEquals(stats, { ready: 2, claimed: 0, dead: 0, done: 1 });
+
+        await servers.kill(servers.members.map(({ id }) => id));
+        await press(page, "#finish");
+        await page.locator("#outage").waitFor();
+        await capture(page, "unreachable");
+        for (const text of await page.getByRole("alert").allInnerTexts()) {
+          assertMatch(text, /No member responds/);
+        }
+        for (const server of servers.all.slice(0, 3)) servers.start(server);
+        await page.locator("#outage").waitFor({ state: "hidden" });
+        assertEquals(await page.locator("#error").innerText(), "");
       }),
   );
 
