@@ -66,7 +66,7 @@ const SECTIONS: readonly Section[] = [{
   text: "Runbooks",
   folder: /^docs\/runbooks\//,
   order:
-    "index replace-member lost-quorum restore tenants disk-full state-full corruption state-machine change-address erasure",
+    "index slow replace-member lost-quorum restore tenants disk-full state-full corruption state-machine change-address erasure",
 }, {
   text: "Reference",
   folder: /^docs\/reference\//,

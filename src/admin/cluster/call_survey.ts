@@ -17,7 +17,8 @@ import { shareOperation } from "./share_operation.ts";
 
 type Calls = CallsBody["calls"];
 
-const RESPONSE_MS = 2_000;
+/** Generous, because a slow member is the one whose calls matter most. */
+const RESPONSE_MS = 5_000;
 
 /** Returns a function that lists either each SQL statement, or only their sum. */
 export function callSurvey(
