@@ -174,6 +174,9 @@ export interface StateMachine<Command, Result, Query, Answer> {
   /**
    * Applies committed commands in order and returns one result for each. An
    * error stops the member.
+   *
+   * It may be asynchronous, but later commands wait for it. If it hangs on the
+   * leader, another member takes over, normally after 5 seconds.
    */
   apply(
     entries: readonly CommittedCommand<Command>[],
@@ -188,7 +191,12 @@ export interface StateMachine<Command, Result, Query, Answer> {
     query: Query,
     at?: { readonly cursor: string },
   ): Answer | Promise<Answer>;
-  /** Captures the state synchronously. If it throws, the member continues. */
+  /**
+   * Captures the state synchronously. If it throws, the member continues.
+   *
+   * Encode a large state lazily, a few hundred kilobytes per chunk, so that it
+   * does not block the member.
+   */
   snapshot(): SnapshotSource;
   /**
    * Replaces the state with a captured one. The captured bytes arrive in chunks
@@ -203,6 +211,9 @@ export interface DiskMachine {
    * Index of the last log entry whose effect is stored, so that a restart replays
    * only later commands. `open` may set it. Omit it if the state does not survive
    * a restart.
+   *
+   * A member refuses to start if this index is ahead of its log, as after a
+   * repair. If it is behind the newest snapshot, the member calls `restore`.
    */
   readonly appliedIndex?: LogIndex | undefined;
   /**
@@ -285,6 +296,9 @@ export interface MachineHooks<Command, Event = Command> {
    *
    * Return `undefined` if the state cannot be compared, for example because it is
    * too large. The member reports this as the problem `stateUnconfirmed`.
+   *
+   * If the state is large, update the checksum in `apply` instead of computing
+   * it here.
    */
   checksum?(): number | undefined;
   /**

@@ -129,6 +129,9 @@ export interface GroupStatus {
    * two on a leader. It is 0 for the only voter of a group. It grows while the
    * group is quiesced. It is `null` if the age is unknown: before the first
    * contact with a leader, and for a short time after the clock was changed.
+   *
+   * On a busy host, a follower's value can reach back to the write before the
+   * last, although it has applied both.
    */
   readonly staleMs: number | null;
   /**

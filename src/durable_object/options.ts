@@ -59,6 +59,11 @@ export interface DurableGroupOptions<C, R, Q, A, E = C> extends DurableOptions {
    * one of Cloudflare's location hints, optionally with a number: `"weur"`,
    * `"weur-2"`. A new entry joins the running group. A member whose entry you
    * delete stays in the group until you call `removeMember`.
+   *
+   * The hints are `wnam`, `enam`, `weur`, `eeur`, `apac`, `apac-ne`, `apac-se`,
+   * `oc`, `sam`, `afr` and `me`. Cloudflare serves the last three from nearby
+   * regions. For example, `sam` runs in `enam`, so a group with both can lose its
+   * majority in one outage.
    */
   readonly members: readonly string[];
   /** Creates an empty state machine, as the result of `defineMachine` does. */

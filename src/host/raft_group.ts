@@ -85,6 +85,9 @@ export interface RaftGroup<C, R, Q, A, E = C> extends AsyncDisposable {
    * It also resolves if the member's release is older than the state, so that the
    * program keeps running and the group keeps the member's vote. Reads and
    * proposals then fail with `outdated`, and `status().ready` is false.
+   *
+   * Likewise, it resolves if the release check refuses the member's release.
+   * Use `status().ready` to decide whether the member serves calls.
    */
   readonly ready: Promise<void>;
 

@@ -44,6 +44,12 @@ export interface SessionProposeOptions extends WaitOptions {
    *
    * Without this option, every call is a new command. The session numbers it in
    * a range of its own, which never collides with the sequences of callers.
+   *
+   * After a retry, the result's `index` may belong to a duplicate entry. For a
+   * stable ID, have `apply` return the entry's index. If the machine has its
+   * own disk, a restarted member may refuse a retry with `sessionExpired` while
+   * the others still have the result, so ask them before you use a new
+   * sequence.
    */
   readonly sequence?: number;
   /**

@@ -246,6 +246,9 @@ export interface Migration<State = unknown, Row = OldShape> {
    * migration fails if the result omits a stored field that the release still
    * declares, or has an unknown field, `undefined` or `NaN`. The tables that
    * this migration deletes are still there.
+   *
+   * It runs in one piece and blocks the member, so use a command to process a
+   * large table in batches.
    */
   readonly $fields?: (fields: OldShape, tables: TablesOf<State>) => object;
   /**

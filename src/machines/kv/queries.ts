@@ -249,7 +249,12 @@ export interface KvWatchFilter {
 
 /** Options of {@linkcode KvMachine.watch}. */
 export interface KvWatchOptions extends KvWatchFilter {
-  /** Reports the changes after this revision. Default: the current one. */
+  /**
+   * Reports the changes after this revision. Default: the current one.
+   *
+   * If you omit it after a restart, await `member.ready` first, or the watch
+   * reports the changes that the member replays.
+   */
   readonly after?: number | undefined;
   /** Ends the watch. */
   readonly signal?: AbortSignal | undefined;

@@ -101,6 +101,9 @@ export interface LockMachine {
  * it can ask `remainingMs()` how long the lock is certain to last without
  * another renewal.
  *
+ * If the group has no leader, the call rejects with `noLeader` or `timeout`
+ * after about ten seconds. `member.stop()` does not release a lock.
+ *
  * @example
  * ```ts
  * import { KvMachine, withLock } from "@balsa/raft/machines/kv";

@@ -92,6 +92,11 @@ export type PageOptions =
      * Ends the page early, with `next`, if more rows would bring the call near its
      * limit of size or work. The page still has the first row. Excludes `offset`.
      *
+     * The page takes less than half of the work, bytes and values that the call
+     * has left. Each row counts as returned, and in a command also as
+     * rewritten. That leaves room to map the rows, and to read a few more
+     * pages.
+     *
      * @default {false}
      */
     readonly allowPartial: boolean | undefined;
