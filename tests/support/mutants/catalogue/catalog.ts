@@ -367,7 +367,8 @@ export const CATALOG_BUGS: readonly Mutant[] = [
     hazard: "–",
     what: "`untilRemoved` resolves while a group needs a removed host",
     patches: [{
-      find: `if (behind || !isHealthy(member) || hasRemoved(members)) return true;`,
+      find:
+        `if (behind || !isHealthy(member) || hasRemoved(members)) return true;`,
       replace: `return false;`,
     }],
   },
