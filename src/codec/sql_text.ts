@@ -15,10 +15,11 @@ const REQUOTED = new RegExp(
   `"([^"]*(?:""[^"]*)*)"|${COMMENT.source}|${QUOTED.source}`,
   "g",
 );
+/** The values that begin a word. Strings and other parameters can be anywhere. */
 const VALUE =
-  /x?'[^']*'?|\.?\d[\w.]*(?:(?<=e)[+-]\w+)?|(?:true|false)(?![\w$])/;
+  /x'[^']*'|\.?\d[\w.]*(?:(?<=e)[+-]\w+)?|(?:true|false)(?![\w$\x80-\uffff])/;
 const MASKED = new RegExp(
-  `(${COMMENT.source})|(${VALUE.source})|${QUOTED.source}|${WORD.source}`,
+  `(${COMMENT.source})|(?<![\\w$\\x80-\\ufefe\\uff00-\\uffff])(?:${VALUE.source}|\\$[\\w$]+)|\\?\\d*|[:@][\\w$]+|${QUOTED.source}`,
   "gi",
 );
 const TRIGGER = /^(?:explain )?create (?:temp\w* )?trigger\b/i;
@@ -61,12 +62,14 @@ export function* findTokens(sql: string): Generator<[string, number]> {
  * lists of them to one, and drops the comments.
  */
 export function withoutValues(sql: string): string {
-  const mask = (token: string, comment?: string, value?: string) =>
-    comment ? " " : value || /^[?:@$]/.test(token) ? "?" : token;
-  return sql.replace(MASKED, mask).replace(/\s+/g, " ").trim()
-    .replace(/(?<=\() | (?=[,)])|(?<=\?)\?|(?<=[(,=<>] ?)[+-] ?(?=\?)/g, "")
-    .replace(/(?<=\?), ?\?/g, "")
-    .replace(/(?<=\(\?\)), ?\(\?\)/g, "");
+  const mask = (token: string, comment?: string) =>
+    comment ? " " : '"`['.includes(token.charAt(0)) ? token : "?";
+  return sql.replace(MASKED, mask).replace(/\s{2,}|[^\S ]/g, " ").trim()
+    .replace(
+      / (?:(?<=\( )|(?=[,)]))|\?(?<=\?\?)|[+-](?<=[(,=<>] ?.) ?(?=\?)/g,
+      "",
+    )
+    .replace(/,(?<=\?,) ?\?/g, "").replace(/,(?<=\(\?\),) ?\(\?\)/g, "");
 }
 
 /** Recognizes a statement that begins or ends a transaction. */

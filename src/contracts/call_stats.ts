@@ -28,8 +28,7 @@ export interface CallRecord {
   readonly slots: Map<number, CallCounts>;
 }
 
-export type TakenCalls =
-  readonly (readonly [HandlerKind, string, CallCounts])[];
+export type TakenCalls = [HandlerKind, string, CallCounts][];
 
 /** A member's key for its host's {@linkcode CallStats}. */
 export const CALL_STATS: unique symbol = Symbol.for("@balsa/raft/call-stats");
@@ -103,9 +102,13 @@ export class CallStats {
 
   /** Returns the totals and forgets them, so that another thread can add them. */
   take(): TakenCalls {
-    const records = this.list().filter(({ kind }) => kind !== "sql");
-    this.#kinds.clear();
-    return records.map(({ kind, name, total }) => [kind, name, total]);
+    const taken: TakenCalls = [];
+    for (const [kind, records] of this.#kinds) {
+      if (kind === "sql") continue;
+      for (const [name, { total }] of records) taken.push([kind, name, total]);
+      records.clear();
+    }
+    return taken;
   }
 
   /** Drops old slots, and idle statements, whose names keep changing. */
