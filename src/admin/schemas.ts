@@ -185,7 +185,7 @@ export type GroupBody = GroupsBody["groups"][number];
 
 /** Response of `GET /calls`: the last two minutes, summed over all members. */
 export const callsSchema = z.object({
-  /** The names with calls, by descending `ms`. */
+  /** The names with calls or with a `limitUsed` above 0.5, by descending `ms`. */
   calls: z.array(z.object({
     /** `command`, `query`, `timer`, `statement`, or `sql` for all statements. */
     kind: z.string(),
@@ -196,7 +196,7 @@ export const callsSchema = z.object({
     ms: z.number(),
     /** Rows that handlers have read, or statements have returned or changed. */
     rows: z.number(),
-    /** The largest fraction of a limit that one call has used. */
+    /** The largest fraction of a limit that one call has used since the start. */
     limitUsed: z.number(),
     /** The calls and the milliseconds of every 5 s, oldest first. */
     slots: z.array(z.array(z.number())),

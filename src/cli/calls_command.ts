@@ -4,6 +4,7 @@
  * @module
  */
 import { callsSchema } from "../admin/schemas.ts";
+import { NEAR_LIMIT } from "../contracts/call_stats.ts";
 import { type Describe, formatter } from "./command.ts";
 import { formatMs, formatTable } from "./output.ts";
 
@@ -15,9 +16,9 @@ export const formatCalls: Describe = formatter(callsSchema, (body) => {
     `${calls}`,
     `${call.errors}`,
     formatMs(ms),
-    (ms / calls).toFixed(2),
-    (call.rows / calls).toFixed(1),
-    `${Math.floor(100 * limitUsed)}%${limitUsed > 0.5 ? " !" : ""}`,
+    (ms / (calls || 1)).toFixed(2),
+    (call.rows / (calls || 1)).toFixed(1),
+    `${Math.floor(100 * limitUsed)}%${limitUsed > NEAR_LIMIT ? " !" : ""}`,
     call.name,
   ]);
   const notes = body.missing.map((id) => `member ${id} is not included`);

@@ -182,7 +182,8 @@ const STATE_COMMANDS: Commands = {
     flags: HOST_FLAGS,
     examples: ["", "--json"],
     notes:
-      `LIMIT is the most of any limit that one call used; ! marks more than half.
+      `LIMIT is the largest part of a limit that a call has used since its member
+started, and ! marks more than half.
 The text of SQL statements needs the administrator's token.`,
     run: (call) => call.send("/calls", formatCalls),
   },

@@ -33,6 +33,8 @@ export type TakenCalls = [HandlerKind, string, CallCounts][];
 /** A member's key for its host's {@linkcode CallStats}. */
 export const CALL_STATS: unique symbol = Symbol.for("@balsa/raft/call-stats");
 export const MAX_CALL_NAMES = 200;
+/** A name is marked once a call has used more than this fraction of a limit. */
+export const NEAR_LIMIT = 0.5;
 const SLOT_MS = 5_000;
 /** Together, the slots cover two minutes. */
 const SLOTS = 24;
@@ -111,15 +113,15 @@ export class CallStats {
     return taken;
   }
 
-  /** Drops old slots, and idle statements, whose names keep changing. */
+  /** Drops old slots, and idle statements without a mark, to make room for others. */
   #beginSlot(slot: number): void {
     this.#slot = slot;
-    for (const { name, slots, kind } of this.list()) {
+    for (const { kind, name, slots, total } of this.list()) {
       for (const old of slots.keys()) {
         if (old <= slot - SLOTS) slots.delete(old);
       }
       if (kind !== "statement" || slots.size > 0) continue;
-      this.#kinds.get(kind)?.delete(name);
+      if (total.limitUsed <= NEAR_LIMIT) this.#kinds.get(kind)?.delete(name);
     }
   }
 }

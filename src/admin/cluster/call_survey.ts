@@ -8,6 +8,7 @@ import * as z from "zod";
 import {
   addCalls,
   findCallStats,
+  NEAR_LIMIT,
   noCalls,
   recentSlots,
 } from "../../contracts/call_stats.ts";
@@ -55,9 +56,11 @@ function listOwn(member: object): Calls {
   return (findCallStats(member)?.list() ?? []).map((record) => {
     const recent = recentSlots(record);
     const slots = recent.map(({ calls, ms }) => [calls, ms]);
-    const { kind, name } = record;
-    return { kind, name, ...recent.reduce(addCalls, noCalls()), slots };
-  }).filter(({ calls }) => calls > 0);
+    const { kind, name, total: { limitUsed } } = record;
+    // A nightly job must still be marked in the morning.
+    const counts = { ...recent.reduce(addCalls, noCalls()), limitUsed };
+    return { kind, name, ...counts, slots };
+  }).filter(({ calls, limitUsed }) => calls > 0 || limitUsed > NEAR_LIMIT);
 }
 
 function sumByName(calls: Calls): Calls {

@@ -10,6 +10,7 @@ function textColumn(title, read) {
   return [title, read, (a, b) => compareNames(read(a), read(b)), 1];
 }
 
+const perCall = (field) => (row) => row[field] / (row.calls || 1);
 const isNearLimit = (used) => used > 0.5;
 const formatLimit = (used) =>
   `${isNearLimit(used) ? "Warning: " : ""}${Math.floor(100 * used)}%`;
@@ -23,8 +24,8 @@ const CALL_COLUMNS = [
   numberColumn("Calls", (row) => row.calls, format, plotCalls),
   numberColumn("Errors", (row) => row.errors, format),
   numberColumn("Total time", (row) => row.ms, duration),
-  numberColumn("Time per call", (row) => row.ms / row.calls, duration, plotMs),
-  numberColumn("Rows per call", (row) => row.rows / row.calls, count),
+  numberColumn("Time per call", perCall("ms"), duration, plotMs),
+  numberColumn("Rows per call", perCall("rows"), count),
   numberColumn("Limit used", (row) => row.limitUsed, formatLimit),
 ];
 

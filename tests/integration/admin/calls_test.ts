@@ -101,7 +101,7 @@ describe("The counts of calls", () => {
       }
     }));
 
-  it("mark a call above half of a limit for two minutes, and no other", () =>
+  it("mark a call above half of a limit until a restart, and no other", () =>
     withShop(async ([member], [app]) => {
       const used = async (name) =>
         (await listCalls(app, "limitUsed"))[`query ${name}`][0];
@@ -129,7 +129,10 @@ describe("The counts of calls", () => {
       }
       const totals = await listSeries(app, "errors_total");
       await sleep(121_000);
-      assertEquals(await listCalls(app), {});
+      assertEquals(await listCalls(app, "calls", "limitUsed"), {
+        "query scan": [0, 1],
+        "query text": [0, 1],
+      });
       assertEquals(await listSeries(app, "errors_total"), totals);
       for (const line of await listSeries(app, "limit_ratio")) {
         assertMatch(line, / 0$/);

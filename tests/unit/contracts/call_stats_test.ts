@@ -15,6 +15,15 @@ describe("CallStats", () => {
     assertEquals(calls, [...Array(MAX_CALL_NAMES).fill(2), 600]);
   });
 
+  it("keeps an idle statement that has used over half of a limit", () => {
+    const stats = new CallStats();
+    stats.add("statement", "half", { ...ONE, limitUsed: 0.5 }, 0);
+    stats.add("statement", "more", { ...ONE, limitUsed: 0.6 }, 0);
+    stats.add("query", "q", ONE, 600_000);
+    const kept = stats.list().filter(({ kind }) => kind === "statement");
+    assertEquals(kept.map(({ name }) => name), ["more"]);
+  });
+
   it("makes room for new statements, but keeps the totals of metrics", () => {
     const stats = new CallStats();
     for (let i = 0; i < 500; i++) stats.add("statement", `s${i}`, ONE, 0);
