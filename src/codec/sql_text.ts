@@ -59,7 +59,7 @@ export function* findTokens(sql: string): Generator<[string, number]> {
 
 /**
  * Replaces each literal and parameter of a valid statement with `?`, shortens
- * lists of them to one, and drops the comments.
+ * lists of them and of equal rows to one, and drops the comments.
  */
 export function withoutValues(sql: string): string {
   const mask = (token: string, comment?: string) =>
@@ -69,7 +69,7 @@ export function withoutValues(sql: string): string {
       / (?:(?<=\( )|(?=[,)]))|\?(?<=\?\?)|[+-](?<=[(,=<>] ?.) ?(?=\?)/g,
       "",
     )
-    .replace(/,(?<=\?,) ?\?/g, "").replace(/,(?<=\(\?\),) ?\(\?\)/g, "");
+    .replace(/,(?<=\?,) ?\?/g, "").replace(/(\([^()]*\)), ?(?=\1)/g, "");
 }
 
 /** Recognizes a statement that begins or ends a transaction. */

@@ -45,6 +45,18 @@ describe("The name of a statement", () => {
     }
   });
 
+  it("is the same for any number of rows with NULLs or expressions", () => {
+    for (const row of ["(null, ?)", "(?, NULL, ? + ?)", "(?)"]) {
+      for (const count of [1, 2, 3, 1e4]) {
+        const rows = Array(count).fill(row.replaceAll("?", "7")).join(", ");
+        assertEquals(
+          nameStatement(`INSERT INTO t VALUES ${rows} RETURNING id`),
+          `INSERT INTO t VALUES ${row} RETURNING id`,
+        );
+      }
+    }
+  });
+
   it("is short, and keeps both ends", () => {
     const name = nameStatement(`SELECT ${"a, ".repeat(1e5)}b FROM t WHERE c`);
     assertEquals(name.length, 500);
