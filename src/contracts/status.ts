@@ -141,8 +141,10 @@ export interface GroupStatus {
    * what it missed in that time or before its start. It is also false while the
    * member is `draining`, has stopped, installs a snapshot, or runs a release that
    * cannot use the state (see `versions`), and if it falls behind because no entries
-   * arrive, or its disk or machine hangs. A staging member is ready only when it has
-   * become a voter, so that a rollout does not stop the next voter too early.
+   * arrive, or its disk or machine hangs. Nor is a follower ready whose `staleMs` is
+   * twice `limits.timeoutMs`, because its reads time out. A staging member is ready
+   * only when it has become a voter, so that a rollout does not stop the next voter
+   * too early.
    */
   readonly ready: boolean;
   /**

@@ -107,9 +107,9 @@ function shareReadiness(
 }
 
 /**
- * Returns a group in which this host is ready, but could not take over another
- * voter's part in the quorum. A member that is behind proves that it could with a
- * linearizable read, for which it needs every entry that is committed by now.
+ * Returns a group in which this host could not take over another voter's part in
+ * the quorum. A member that is behind proves that it could with a linearizable
+ * read, for which it needs every entry that is committed by now.
  */
 async function findLagging(
   view: HostView,
@@ -117,8 +117,10 @@ async function findLagging(
 ): Promise<ViewedGroup | undefined> {
   const failed = await Promise.all(
     view.list().map(async (group) => {
-      const { behind, ready } = group.member?.status() ?? {};
-      if (!ready || !behind) return undefined;
+      const { behind, fenced, ready } = group.member?.status() ?? {};
+      if (!behind || fenced) return undefined;
+      // It may become ready while the other groups read, but has proved nothing.
+      if (!ready) return group;
       return await group.member?.barrier({ timeoutMs }).then(noop, () => group);
     }),
   );

@@ -42,22 +42,26 @@ export function isCaughtUp(
 
 /**
  * Returns true if a member that is behind is only busy: it has made up for its last
- * time without a leader, and keeps applying the log. The size of its backlog does
- * not matter, because overload would then make all members unready at once.
+ * time without a leader, and keeps applying the log. A backlog matters only once a
+ * follower's calls time out, or overload would make all members unready at once.
  */
 function isOnlyBusy(
   context: MemberContext,
   { freshness, snapshots }: StatusSources,
   { lastIndex, role, stalled, term }: CoreStatus,
+  now: number,
 ): boolean {
   const { core, machineWatch, runner: { appliedIndex } } = context;
   // A member that is behind with nothing to apply is not receiving the entries.
   if (lastIndex <= appliedIndex) return false;
   if (stalled || machineWatch.isStalled) return false;
   if (snapshots.isReceiving || snapshots.isInstalling) return false;
-  return role === "leader"
-    ? core.termAt(appliedIndex) === term
-    : context.hasLeader && freshness.hasRejoined(appliedIndex);
+  if (role === "leader") return core.termAt(appliedIndex) === term;
+  // `staleMs` grows while the group is quiesced, and can be twice the real delay,
+  // because `Milestones` skips values.
+  const staleMs = Math.min(freshness.staleMs(now) ?? Infinity, context.awakeMs);
+  return context.hasLeader && freshness.hasRejoined(appliedIndex) &&
+    staleMs < 2 * context.settings.timeoutMs;
 }
 
 /**
@@ -115,7 +119,7 @@ export function describeMember(
     members: describeMembers(context, core, gate, now),
     staleMs: freshness.staleMs(now),
     ready: stopped === null && !checks.isSuspect &&
-      (!behind || isOnlyBusy(context, sources, core)),
+      (!behind || isOnlyBusy(context, sources, core, now)),
     behind,
     draining: false,
     versions,

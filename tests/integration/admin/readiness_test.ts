@@ -11,6 +11,7 @@ import { Journal } from "../../support/host/machines.ts";
 import {
   addressOf,
   followerOf,
+  watch,
   withWorld,
   write,
 } from "../../support/host/world.ts";
@@ -169,6 +170,59 @@ describe("a member that cannot serve its calls", () => {
         world.disk(follower.id).release();
       }));
   }
+
+  it("is not ready while it trails the others by more than a call waits", () =>
+    withCluster(async ({ follower, leader, machines, probe, world }) => {
+      const machine = machines[follower.id - 1];
+      const apply = machine.apply.bind(machine);
+      // It keeps applying, but at a fraction of the leader's rate.
+      machine.apply = (entries) => {
+        machine.delayMs += 80 * entries.length;
+        return apply(entries);
+      };
+      const endLoad = startLoad(world, leader);
+      await world.advance(5_000);
+      assertEquals(await probe(follower), 200);
+      await world.advance(45_000);
+      const read = watch(follower.read(null));
+      for (let second = 0; second < 11; second++) {
+        assertEquals([await probe(follower), await probe(leader)], [503, 200]);
+        await world.advance(1_000);
+      }
+      assertEquals((await world.error(read)).code, "timeout");
+      endLoad();
+      machine.apply = apply;
+      machine.delayMs = 0;
+      await world.until("it is ready", () => follower.status().ready);
+    }));
+
+  it("does not count for the restart plan if it rejoins while the plan waits", () =>
+    withWorld(3, async (world) => {
+      const groups = [];
+      for (const group of [1, 2]) {
+        const machines = world.places.map(() => new BusyJournal(world));
+        const { leader } = await world.ledGroup({ group, machines });
+        groups.push({ leader, machines });
+      }
+      const apps = world.places.map(({ host }) => appOf(host));
+      const slow = [1, 2, 3]
+        .find((id) => groups.every(({ leader }) => leader.id !== id));
+      groups[0].machines[slow - 1].delayMs = 2_000;
+      groups[1].machines[slow - 1].delayMs = 6_000;
+      const loads = groups.map(({ leader }) => startLoad(world, leader));
+      world.network.isolate(addressOf(slow));
+      await world.advance(3_000);
+      world.network.heal();
+      for (const end = world.clock.now() + 10_000; world.clock.now() < end;) {
+        const app = apps[groups[0].leader.id - 1];
+        const { json } = await world.value(call(app, "GET /restart-plan"));
+        const free = json.members.filter(({ reason }) => reason === null);
+        assertEquals(free.map(({ id }) => id), [slow]);
+        await world.advance(100);
+      }
+      for (const endLoad of loads) endLoad();
+      await world.advance(7_000);
+    }));
 
   it("is not ready while it receives a snapshot", () =>
     withWorld(3, async (world) => {
