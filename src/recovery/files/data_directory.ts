@@ -36,10 +36,10 @@ import {
 import { identityPath, requireValid } from "../../../storage/wal/identity.ts";
 import { listSegments, segmentPath } from "../../../storage/wal/segment.ts";
 import { listIfExists } from "../../../storage/wal/snapshots/group_folder.ts";
-import { createWal, type WalStorage } from "../../../storage/wal/wal.ts";
+import { createWal } from "../../../storage/wal/wal.ts";
 import { isRaftError } from "../../contracts/errors.ts";
 import { FrozenFileSystem } from "./frozen_file_system.ts";
-import type { Source } from "../groups/source.ts";
+import { openSource, type Source } from "../groups/source.ts";
 import { ToolError } from "../tool_error.ts";
 import { formatCommand } from "../../util/quote_words.ts";
 
@@ -57,12 +57,6 @@ const SEGMENT_BYTES = 1 << 20;
 export interface DirectoryOwner extends LogIdentity {
   /** Seed of the checksums of the log's records. */
   readonly recordSeed: number;
-}
-
-/** A data directory that is open read-only. */
-export interface ReadOnlyLog extends Source {
-  readonly owner: DirectoryOwner;
-  readonly storage: WalStorage;
 }
 
 /**
@@ -144,7 +138,7 @@ export function refuseUnfinished(directory: string): void {
  * @throws {RangeError} If it is not a data directory.
  * @throws {RaftError} If it cannot be opened.
  */
-export async function openReadOnly(directory: string): Promise<ReadOnlyLog> {
+export async function openReadOnly(directory: string): Promise<Source> {
   const path = resolve(directory);
   for (let attempt = 1;; attempt++) {
     const heldBy = await findLockHolder(path);
@@ -211,7 +205,7 @@ export async function openFrozen(
   directory: string,
   fileSystem: FrozenFileSystem,
   { asHost = false }: { readonly asHost?: boolean } = {},
-): Promise<ReadOnlyLog> {
+): Promise<Source & { readonly owner: DirectoryOwner }> {
   const owner = await readOwner(fileSystem, directory);
   const storage = createWal({
     directory,
@@ -219,14 +213,9 @@ export async function openFrozen(
     segmentBytes: SEGMENT_BYTES,
     tuning: { tailBytes: asHost ? undefined : 0 },
   });
-  const { deployment } = owner;
-  const opened = await storage.open({ deployment });
-  const damage = opened.groups.find((group) => group.damage)?.damage;
-  if (damage !== undefined && !asHost) {
-    await storage.close();
-    throw damage;
-  }
-  return { directory, owner, heldBy: null, storage, opened };
+  const from = { deployment: owner.deployment, storage };
+  const log = await openSource(from, directory, { allowsDamage: asHost });
+  return { ...log, owner };
 }
 
 /**

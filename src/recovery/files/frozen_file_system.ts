@@ -114,11 +114,10 @@ export class FrozenFileSystem implements WalFileSystem {
   }
 
   open(path: string, mode: OpenMode): FileHandle {
-    const known = this.#views.get(path);
-    const exists = known !== undefined ? known !== null : isOnDisk(path);
+    const exists = this.#exists(path);
     if (mode === "create" && exists) throw systemError("EEXIST", path);
     if (mode !== "create" && !exists) throw systemError("ENOENT", path);
-    const view = known ?? createView(exists ? path : undefined);
+    const view = this.#views.get(path) ?? createView(exists ? path : undefined);
     if (mode !== "read") this.#views.set(path, view);
     const base = view.base === undefined
       ? undefined
@@ -217,13 +216,25 @@ export class FrozenFileSystem implements WalFileSystem {
     return Promise.resolve({ confirm() {}, release: () => Promise.resolve() });
   }
 
+  /**
+   * True if the file exists and is not a lock file. An inaccessible file counts
+   * as existing, so that opening it reports the error.
+   */
+  #exists(path: string): boolean {
+    if (this.#views.has(path)) return this.#views.get(path) !== null;
+    if (LOCK_NAME.test(basename(path))) return false;
+    try {
+      fs.lstatSync(path);
+      return true;
+    } catch (error) {
+      return errorCode(error) !== "ENOENT";
+    }
+  }
+
   /** Removes a file from the view, and returns its state. */
   #take(path: string): View {
-    const known = this.#views.get(path);
-    if (known === null || (known === undefined && !isOnDisk(path))) {
-      throw systemError("ENOENT", path);
-    }
-    const view = known ?? createView(path);
+    if (!this.#exists(path)) throw systemError("ENOENT", path);
+    const view = this.#views.get(path) ?? createView(path);
     this.#views.set(path, null);
     return view;
   }
@@ -254,16 +265,12 @@ export class FrozenFileSystem implements WalFileSystem {
    * of `bytes` with zeros.
    */
   #readBase({ view, base }: Opened, bytes: Uint8Array, position: number): void {
-    const left = Math.min(bytes.length, view.baseBytes - position);
+    const { base: path = "", baseBytes } = view;
+    const left = Math.min(bytes.length, baseBytes - position);
     let done = 0;
     while (base !== undefined && done < left) {
       const rest = bytes.subarray(done, left);
-      const count = this.#readSome(
-        base,
-        view.base ?? "",
-        rest,
-        position + done,
-      );
+      const count = this.#readSome(base, path, rest, position + done);
       if (count === 0) break;
       done += count;
     }
@@ -299,19 +306,5 @@ export class FrozenFileSystem implements WalFileSystem {
     const opened = this.#opened.get(file);
     if (opened === undefined) throw systemError("EBADF", `handle ${file}`);
     return opened;
-  }
-}
-
-/**
- * True if the file exists and is not a lock file. An inaccessible file counts
- * as existing, so that opening it reports the error.
- */
-function isOnDisk(path: string): boolean {
-  if (LOCK_NAME.test(basename(path))) return false;
-  try {
-    fs.lstatSync(path);
-    return true;
-  } catch (error) {
-    return errorCode(error) !== "ENOENT";
   }
 }

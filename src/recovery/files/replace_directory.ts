@@ -91,9 +91,12 @@ export async function replaceDirectory(
     // Use a subfolder, because a log cannot be created directly inside the
     // directory of another log.
     const newLog = join(part, "log");
+    // Interrupted attempts could otherwise fill the disk.
+    await removeParts(path);
+    const storage = new WalStorage({ directory: newLog });
     const next = await prepare();
     // The source has open files, which would block their rename on Windows.
-    const storageId = await writeLog(path, newLog, next).finally(next.end);
+    const storageId = await writeStorage(storage, next).finally(next.end);
     await next.announce?.({ storageId, kept });
     copyOwnership(newLog, path);
     await renameDurably(newLog, renamed(kept, "next-"));
@@ -137,17 +140,6 @@ function requireMovable(directory: string): void {
   throw new ToolError(
     `Cannot move "${path}": it is a mount point. Copy the data directory, and use the copy`,
   );
-}
-
-/** Writes a new log into `newLog`, and returns its storage id. */
-async function writeLog(
-  directory: string,
-  newLog: string,
-  next: NewStorage,
-): Promise<string> {
-  // Interrupted attempts could otherwise fill the disk.
-  await removeParts(directory);
-  return await writeStorage(new WalStorage({ directory: newLog }), next);
 }
 
 /** Puts the log in `folder` in place, and returns the path of the old one. */

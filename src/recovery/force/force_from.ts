@@ -11,14 +11,13 @@ import {
   isRecoveredFrom,
   recoverOnce,
   withTarget,
-  type WriteGroups,
 } from "../groups/write_storage.ts";
 import { createGroupWriter, storageSource } from "./group_writer.ts";
 import { type ForceFromOptions, PLAN_OPTIONS, planFor } from "./force_plan.ts";
 import { describeForce } from "./force_summary.ts";
 import { inOwnSecond, type RecoveryClock } from "../groups/recovery_clock.ts";
 import { openSource } from "../groups/source.ts";
-import { withOthers } from "./survivors.ts";
+import { openOthers } from "./survivors.ts";
 
 const OPTIONS = z.strictObject(
   {
@@ -84,25 +83,18 @@ export async function forceWithClock(
     const old = await openSource(from, "from.storage");
     try {
       const guarded = { ...planned, storageId: from.storageId };
-      return await withOthers(old, planned.others, async (others) => {
-        const plan = await planFor(old, others, guarded, storageId);
-        const copy = createGroupWriter(
-          [old, ...others],
-          plan,
-          undefined,
-          clock,
-        );
-        const writeGroups: WriteGroups = async () => {
-          await copy(target);
-          // The old storage must be retired before the new one becomes usable.
-          await appendHostRecord(old.storage, {
-            successor: deployment,
-            storageId,
-          });
-        };
-        await recoverOnce(target, { source, writeGroups });
-        return [...describeForce(plan)];
-      });
+      await using cleanup = new AsyncDisposableStack();
+      const others = await openOthers(old, planned.others, cleanup);
+      const plan = await planFor(old, others, guarded, storageId);
+      const copy = createGroupWriter([old, ...others], plan, undefined, clock);
+      const successor = { successor: deployment, storageId };
+      const writeGroups = async () => {
+        await copy(target);
+        // The old storage must be retired before the new one becomes usable.
+        await appendHostRecord(old.storage, successor);
+      };
+      await recoverOnce(target, { source, writeGroups });
+      return [...describeForce(plan)];
     } finally {
       await old.storage.close();
     }

@@ -31,7 +31,7 @@ import {
   type Replacement,
 } from "../files/replace_directory.ts";
 import type { Source } from "../groups/source.ts";
-import { requireIdle, withOthers } from "./survivors.ts";
+import { openOthers, requireIdle } from "./survivors.ts";
 import {
   type ForceOptions,
   type ForcePlan,
@@ -67,17 +67,11 @@ export async function planForceNewCluster(
   given: ForceOptions,
 ): Promise<ForcePlan> {
   const options = parseOptions("Cannot force a new cluster", OPTIONS, given);
-  const log = await openPath(options.directory);
-  try {
-    requireIdle(log);
-    return await withOthers(
-      log,
-      options.others,
-      (others) => planFor(log, others, options),
-    );
-  } finally {
-    await log.storage.close();
-  }
+  await using cleanup = new AsyncDisposableStack();
+  const log = cleanup.use(await openPath(options.directory));
+  requireIdle(log);
+  const others = await openOthers(log, options.others, cleanup);
+  return await planFor(log, others, options);
 }
 
 /**
@@ -92,24 +86,22 @@ export async function forceNewCluster(
   given: ForceOptions,
 ): Promise<ForceOutcome> {
   const options = parseOptions("Cannot force a new cluster", OPTIONS, given);
-  const path = resolveLinks(options.directory);
+  const { deployment, directory, progress } = options;
+  const path = resolveLinks(directory);
   // Check for refusals before locking the directory.
   let plan = await planForceNewCluster(options);
   // Plan again under the lock, because the data may have changed.
   const prepare = (log: Source): NewStorage => ({
-    deployment: options.deployment,
-    write: (target) =>
-      withOthers(log, options.others, async (others) => {
-        plan = await planFor(log, others, options);
-        await recoverOnce(target, {
-          source: storageSource(plan.formerStorageId),
-          writeGroups: createGroupWriter(
-            [log, ...others],
-            plan,
-            options.progress,
-          ),
-        });
-      }),
+    deployment,
+    write: async (target) => {
+      await using cleanup = new AsyncDisposableStack();
+      const others = await openOthers(log, options.others, cleanup);
+      plan = await planFor(log, others, options);
+      await recoverOnce(target, {
+        source: storageSource(plan.formerStorageId),
+        writeGroups: createGroupWriter([log, ...others], plan, progress),
+      });
+    },
   });
   const kind = findDatabaseKind(path);
   const replacement = kind !== undefined

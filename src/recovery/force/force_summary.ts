@@ -22,8 +22,7 @@ export function* describeForce(plan: ForcePlan): Generator<string> {
     `member ${formerId}${
       from === directory ? "" : ` in ${from}, which has the best copy,`
     } becomes member ${id} at ${address}, the only member`;
-  for (const change of new Set(groups.map(describeChange))) {
-    const affected = groups.filter((group) => describeChange(group) === change);
+  for (const [change, affected] of Map.groupBy(groups, describeChange)) {
     yield `${describeGroups(affected)}: ${change}`;
   }
   if (asGroup !== null) yield `  it becomes group ${asGroup}`;

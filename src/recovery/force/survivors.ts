@@ -44,29 +44,25 @@ export interface SurvivingGroup {
 }
 
 /**
- * Opens the other survivors' data, and closes it when `use` has finished.
+ * Opens the other survivors' data, which `cleanup` closes.
  *
  * @throws {ToolError} If a directory is in use.
  * @throws {RangeError} If a directory belongs to another deployment.
  * @throws {RaftError} If a directory cannot be opened.
  */
-export async function withOthers<T>(
+export async function openOthers(
   log: Source,
   paths: readonly string[] | undefined,
-  use: (others: readonly Source[]) => Promise<T>,
-): Promise<T> {
+  cleanup: AsyncDisposableStack,
+): Promise<Source[]> {
   const others: Source[] = [];
-  try {
-    for (const path of paths ?? []) {
-      const other = await openPath(path);
-      others.push(other);
-      requireSameDeployment(log, other);
-      requireIdle(other);
-    }
-    return await use(others);
-  } finally {
-    await Promise.all(others.map(({ storage }) => storage.close()));
+  for (const path of paths ?? []) {
+    const other = cleanup.use(await openPath(path));
+    requireSameDeployment(log, other);
+    requireIdle(other);
+    others.push(other);
   }
+  return others;
 }
 
 /**

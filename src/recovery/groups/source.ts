@@ -13,8 +13,8 @@ import type { Entry, LogIndex } from "../../core/types.ts";
 /** Approximate number of bytes per read or write of entries. */
 export const BATCH_BYTES: number = 4 << 20;
 
-/** An open storage and its identity. The caller must close the storage. */
-export interface Source {
+/** An open storage and its identity. Disposing of it closes the storage. */
+export interface Source extends AsyncDisposable {
   /** The storage's path or, if it has none, a name for error messages. */
   readonly directory: string;
   readonly owner: { readonly deployment: string; readonly storageId: string };
@@ -27,19 +27,24 @@ export interface Source {
   readonly opened: OpenedStorage;
 }
 
-/** @throws {RaftError} If the storage or one of its groups cannot be opened. */
+/**
+ * @param allowsDamage Returns damaged groups instead of rejecting.
+ * @throws {RaftError} If the storage or one of its groups cannot be opened.
+ */
 export async function openSource(
   { deployment, storage }: { deployment: string; storage: Storage },
-  name: string,
+  directory: string,
+  { allowsDamage = false } = {},
 ): Promise<Source> {
   const opened = await storage.open({ deployment });
   const damage = opened.groups.find((group) => group.damage)?.damage;
-  if (damage !== undefined) {
+  if (damage !== undefined && !allowsDamage) {
     await storage.close();
     throw damage;
   }
   const owner = { deployment, storageId: opened.storageId };
-  return { directory: name, owner, heldBy: null, storage, opened };
+  const source = { directory, owner, heldBy: null, storage, opened };
+  return { ...source, [Symbol.asyncDispose]: () => storage.close() };
 }
 
 /** Streams entries in order, one batch at a time. */

@@ -68,46 +68,47 @@ export interface GroupTrace {
 /** What is known about each group, or `null` if the group was destroyed. */
 export type GroupTraces = Map<GroupId, GroupTrace | null>;
 
-/** The segment to check and the values that it must contain. */
-export interface SegmentPlace {
+/** What the checks of one directory share, and what they have found so far. */
+export interface CheckScope {
   readonly fileSystem: WalFileSystem;
+  readonly directory: string;
+  readonly problems: FileProblem[];
+  /** Counts the intact frames and their content. */
+  readonly counts: { frames: number; records: number; entries: number };
+  /** Collects what the intact records reveal about each group. */
+  readonly traces: GroupTraces;
+  /** Receives the intact records, if set. */
+  readonly replay: LogReplay | undefined;
+}
+
+/** The segment to check and the values that it must contain. */
+export interface SegmentPlace extends CheckScope {
   readonly path: string;
   readonly sequence: number;
   readonly identity: DirectoryOwner;
   /** The last frame of the previous segment. `undefined` if it is unknown. */
   readonly before: FrameHead | undefined;
-  /** Collects what the intact records reveal about each group. */
-  readonly traces: GroupTraces;
-  /** Receives the intact records, if set. */
-  readonly replay?: LogReplay | undefined;
 }
 
-/** The result of checking a segment. */
-export interface SegmentReport {
-  readonly frames: number;
-  readonly records: number;
-  readonly entries: number;
+/** Where the intact part of a segment ends. */
+export interface SegmentEnd {
   /** The last intact frame. `undefined` if there is none. */
   readonly last: FrameHead | undefined;
   /** The offset after that frame, if it is in this segment. */
   readonly end?: number | undefined;
-  readonly problems: readonly FileProblem[];
 }
 
 /** Checks every frame and every record of a segment. */
-export async function checkSegment(
-  place: SegmentPlace,
-): Promise<SegmentReport> {
-  const { fileSystem, path } = place;
+export async function checkSegment(place: SegmentPlace): Promise<SegmentEnd> {
+  const { fileSystem, identity, path, sequence } = place;
   const file = fileSystem.open(path, "read");
   try {
     const found = await readSegmentHeader(fileSystem, file);
     // Rebuild a damaged header from known values. The frame checksums are
     // seeded from the header, so they verify the rebuilt one.
-    const { identity, sequence } = place;
-    const capacity = fileSystem.size(file);
+    const size = fileSystem.size(file);
     const header = found.type === "damaged"
-      ? decodeHeader(encodeHeader(identity, { sequence, capacity }))
+      ? decodeHeader(encodeHeader(identity, { sequence, capacity: size }))
       : found;
     if (header.type !== "valid") {
       const what = header.type === "unknownVersion"
@@ -116,24 +117,16 @@ export async function checkSegment(
       return unusableSegment(place, what);
     }
     const isOwn = header.identity.storageId === identity.storageId &&
-      header.sequence === place.sequence;
+      header.sequence === sequence;
     if (!isOwn) {
       return unusableSegment(place, "it belongs to another log or position");
     }
-    const scan = new SegmentScan(place, {
-      fileSystem,
-      path,
-      file,
-      size: fileSystem.size(file),
-      sequence: place.sequence,
-      seed: header.seed,
-      headerBytes: header.bytes,
-    });
+    const { bytes: headerBytes, capacity, seed } = header;
+    const scan = new SegmentScan({ ...place, file, size, seed, headerBytes });
     if (header !== found) scan.add(0, "its header is damaged", "damage");
-    if (fileSystem.size(file) < header.capacity) {
-      const what =
-        `the file ends here, but its capacity is ${header.capacity} bytes`;
-      scan.add(fileSystem.size(file), what, "damage");
+    if (size < capacity) {
+      const what = `the file ends here, but its capacity is ${capacity} bytes`;
+      scan.add(size, what, "damage");
     }
     return await scan.run();
   } finally {
@@ -141,51 +134,42 @@ export async function checkSegment(
   }
 }
 
-function unusableSegment(
-  { path, before }: SegmentPlace,
-  what: string,
-): SegmentReport {
-  const problem = { file: path, offset: 0, what, type: "damage" } as const;
-  const counts = { frames: 0, records: 0, entries: 0 };
-  return { ...counts, last: before, problems: [problem] };
+function unusableSegment(place: SegmentPlace, what: string): SegmentEnd {
+  place.problems.push({ file: place.path, offset: 0, what, type: "damage" });
+  return { last: place.before };
 }
 
 /** The state of one pass over a segment. */
 class SegmentScan {
-  readonly #place: SegmentPlace;
-  readonly #target: ScanTarget;
-  readonly #problems: FileProblem[] = [];
-  readonly #counts = { frames: 0, records: 0, entries: 0 };
+  readonly #place: SegmentPlace & ScanTarget;
   /** The frame that the next frame must refer to. `undefined` after a gap. */
   #previous: FrameHead | undefined;
   #last: FrameHead | undefined;
   #end: number | undefined;
 
-  constructor(place: SegmentPlace, target: ScanTarget) {
+  constructor(place: SegmentPlace & ScanTarget) {
     this.#place = place;
-    this.#target = target;
     this.#previous = place.before;
   }
 
   add(offset: number, what: string, type: FileProblem["type"]): void {
-    this.#problems.push({ file: this.#target.path, offset, what, type });
+    this.#place.problems.push({ file: this.#place.path, offset, what, type });
   }
 
-  async run(): Promise<SegmentReport> {
-    let offset: number | undefined = this.#target.headerBytes;
+  async run(): Promise<SegmentEnd> {
+    let offset: number | undefined = this.#place.headerBytes;
     while (offset !== undefined && this.#last?.type !== FRAME.sealed) {
       const head = await this.#head(offset);
       offset = head === undefined
         ? await this.#gap(offset)
         : await this.#frame(head, offset);
     }
-    const [last, end] = [this.#last, this.#end];
-    return { ...this.#counts, last, end, problems: this.#problems };
+    return { last: this.#last, end: this.#end };
   }
 
   async #head(offset: number): Promise<FrameHead | undefined> {
     const bytes = await this.#read(offset, FRAME_HEADER_BYTES);
-    const { seed } = this.#target;
+    const { seed } = this.#place;
     return bytes && readFrameHead(bytes, 0, { seed, offset });
   }
 
@@ -193,7 +177,7 @@ class SegmentScan {
    * Handles a position without a frame. Returns the position of the next frame.
    */
   async #gap(offset: number): Promise<number | undefined> {
-    const { frameAt, dirtyEnd } = await findRemains(this.#target, offset);
+    const { frameAt, dirtyEnd } = await findRemains(this.#place, offset);
     if (frameAt !== undefined) {
       const what = `no valid frame starts here, but one follows at ${frameAt}`;
       this.add(offset, what, "damage");
@@ -214,7 +198,7 @@ class SegmentScan {
     const body = await this.#read(offset + FRAME_HEADER_BYTES, head.bodyBytes);
     const sum = body && crc32(body);
     if (body === undefined || sum !== head.bodyChecksum) {
-      const { frameAt } = await findRemains(this.#target, offset);
+      const { frameAt } = await findRemains(this.#place, offset);
       const type = frameAt === undefined ? "leftover" : "damage";
       this.add(offset, `the body of frame ${head.sequence} is damaged`, type);
       if (frameAt === undefined || body === undefined) return undefined;
@@ -223,14 +207,13 @@ class SegmentScan {
       this.#previous = head;
       return next;
     }
-    const problemCount = this.#problems.length;
+    const { counts, problems, replay } = this.#place;
+    const problemCount = problems.length;
     this.#checkChain(head, offset);
     this.#checkRecords(body, offset + FRAME_HEADER_BYTES, head);
-    if (this.#problems.length === problemCount) {
-      this.#place.replay?.skipTo(head.sequence);
-    }
+    if (problems.length === problemCount) replay?.skipTo(head.sequence);
     this.#end = next;
-    this.#counts.frames++;
+    counts.frames++;
     this.#previous = head;
     this.#last = head;
     return next;
@@ -249,11 +232,11 @@ class SegmentScan {
   }
 
   #checkRecords(body: Uint8Array, at: number, head: FrameHead): void {
-    const { identity, replay, traces } = this.#place;
+    const { counts, identity, replay, traces } = this.#place;
     try {
       const records = readRecords(body, 0, body.length);
       for (const record of records) {
-        this.#counts.records++;
+        counts.records++;
         if (!isIntact(record, identity.recordSeed)) {
           const what = record.group === TOMBSTONE_GROUP
             ? "a record of the host's metadata"
@@ -264,7 +247,7 @@ class SegmentScan {
         }
         this.#take(record, at, head.sequence);
         if (record.type === RECORD.entries) {
-          this.#counts.entries += readRunHead(record).count;
+          counts.entries += readRunHead(record).count;
         }
       }
       if (head.type !== FRAME.checkpoint) return;
@@ -322,7 +305,7 @@ class SegmentScan {
     offset: number,
     length: number,
   ): Promise<Uint8Array | undefined> {
-    const { fileSystem, file, size } = this.#target;
+    const { fileSystem, file, size } = this.#place;
     if (offset + length > size) return undefined;
     const bytes = new Uint8Array(length);
     const filled = await readFully(fileSystem, file, bytes, offset);

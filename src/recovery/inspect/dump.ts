@@ -79,7 +79,7 @@ export async function* dump(
 ): AsyncGenerator<DumpedEntry, void, undefined> {
   let { from, group } = options;
   for (let attempt = 1;; attempt++) {
-    const log = await openPath(directory);
+    await using log = await openPath(directory);
     try {
       group = (await GroupNames.ofStorage(log)).resolve(group, directory);
       const stored = log.opened.groups.find((one) => one.group === group);
@@ -96,8 +96,6 @@ export async function* dump(
       // exists, it is now in a newer segment.
       const isGone = isRaftError(error) && errorCode(error.cause) === "ENOENT";
       if (!isGone || attempt === MAX_ATTEMPTS) throw error;
-    } finally {
-      await log.storage.close();
     }
   }
 }

@@ -11,34 +11,22 @@ import {
   type StorageRepair,
   type StoredGroup,
 } from "../../contracts/storage.ts";
-import type {
-  ConfState,
-  HardState,
-  LogIndex,
-  MemberId,
-  Term,
-  TermRun,
-} from "../../core/types.ts";
+import type { ConfState, LogIndex, Term } from "../../core/types.ts";
 import type { NamedGroup } from "../../util/describe_groups.ts";
 import { fileSize } from "../files/data_directory.ts";
 import { openPath } from "../files/database_file.ts";
 import { readRecovery } from "../groups/write_storage.ts";
 import { GroupNames } from "../groups/group_names.ts";
 
+type StoredLog = Pick<
+  StoredGroup,
+  "firstIndex" | "hardState" | "id" | "lastIndex" | "termRuns"
+>;
+
 /** The state of one group. */
-export interface GroupInspection extends NamedGroup {
-  /** Id of the member that owns the data. */
-  readonly id: MemberId;
-  /** The stored term, vote and commit index. */
-  readonly hardState: HardState;
-  /** Index of the first entry in the log. */
-  readonly firstIndex: LogIndex;
-  /** Index of the last entry, or `firstIndex - 1` if the log is empty. */
-  readonly lastIndex: LogIndex;
+export interface GroupInspection extends NamedGroup, StoredLog {
   /** Term of the last entry, or of the snapshot if the log is empty. */
   readonly lastTerm: Term;
-  /** The terms in the log, each with its first index. */
-  readonly termRuns: readonly TermRun[];
   /** The snapshot before the log. `null` if the log starts at index 1. */
   readonly snapshot: SnapshotInspection | null;
   /** The newest configuration that is known to be applied. */
@@ -100,33 +88,29 @@ export interface Inspection {
  *   details.
  */
 export async function inspect(directory: string): Promise<Inspection> {
-  const log = await openPath(directory);
-  try {
-    const names = await GroupNames.ofStorage(log);
-    const groups: GroupInspection[] = [];
-    for (const stored of log.opened.groups) {
-      const found = await inspectGroup(log.storage, stored);
-      groups.push({ ...names.identify(stored.group), ...found });
-    }
-    const files = listDataFiles(log.directory);
-    const isSegment = ({ file }: FileInspection) => file.endsWith(".wal");
-    const isSnapshot = ({ file }: FileInspection) => file.endsWith(".snap");
-    return {
-      directory: log.directory,
-      deployment: log.owner.deployment,
-      storageId: log.owner.storageId,
-      heldBy: log.heldBy,
-      isIncomplete: (await readRecovery(log))?.isFinished === false,
-      bytes: files.reduce((sum, { bytes }) => sum + bytes, 0),
-      segments: files.filter(isSegment),
-      snapshots: files.filter(isSnapshot),
-      others: files.filter((file) => !isSegment(file) && !isSnapshot(file)),
-      groups,
-      repairs: log.opened.repairs,
-    };
-  } finally {
-    await log.storage.close();
+  await using log = await openPath(directory);
+  const names = await GroupNames.ofStorage(log);
+  const groups: GroupInspection[] = [];
+  for (const stored of log.opened.groups) {
+    const found = await inspectGroup(log.storage, stored);
+    groups.push({ ...names.identify(stored.group), ...found });
   }
+  const files = listDataFiles(log.directory);
+  const isSegment = ({ file }: FileInspection) => file.endsWith(".wal");
+  const isSnapshot = ({ file }: FileInspection) => file.endsWith(".snap");
+  return {
+    directory: log.directory,
+    deployment: log.owner.deployment,
+    storageId: log.owner.storageId,
+    heldBy: log.heldBy,
+    isIncomplete: (await readRecovery(log))?.isFinished === false,
+    bytes: files.reduce((sum, { bytes }) => sum + bytes, 0),
+    segments: files.filter(isSegment),
+    snapshots: files.filter(isSnapshot),
+    others: files.filter((file) => !isSegment(file) && !isSnapshot(file)),
+    groups,
+    repairs: log.opened.repairs,
+  };
 }
 
 /** Returns the files of a directory and of its snapshots, or a database file. */

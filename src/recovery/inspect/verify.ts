@@ -5,6 +5,7 @@
  */
 import { basename, dirname, join, resolve } from "node:path";
 import { describeIoError, errorCode } from "../../../storage/common/errors.ts";
+import type { WalFileSystem } from "../../../storage/node/file_system.ts";
 import { readIfExists } from "../../../storage/wal/durable_file.ts";
 import { FRAME, type FrameHead } from "../../../storage/wal/format.ts";
 import { identityPath } from "../../../storage/wal/identity.ts";
@@ -31,13 +32,14 @@ import {
 import { GROUP_NAME } from "../../../storage/wal/snapshots/store.ts";
 import { describeInterruption } from "../../codec/host_records.ts";
 import { isRaftError, type RaftErrorCode } from "../../contracts/errors.ts";
-import type { StorageRepair, StoredGroup } from "../../contracts/storage.ts";
+import type { StorageRepair } from "../../contracts/storage.ts";
 import type { GroupId, MemberId } from "../../core/types.ts";
 import {
+  type CheckScope,
   checkSegment,
   type FileProblem,
   type GroupTraces,
-  type SegmentReport,
+  type SegmentEnd,
   withConf,
 } from "./check_segment.ts";
 import type { ProgressListener } from "../groups/copy_group.ts";
@@ -52,10 +54,7 @@ import {
   rebuildOwner,
 } from "../files/data_directory.ts";
 import { readRecovery } from "../groups/write_storage.ts";
-import type {
-  FrozenFileSystem,
-  UnreadableBlock,
-} from "../files/frozen_file_system.ts";
+import type { FrozenFileSystem } from "../files/frozen_file_system.ts";
 import { GroupNames } from "../groups/group_names.ts";
 import type { LogReplay } from "./replay.ts";
 
@@ -126,7 +125,7 @@ export async function verify(
     const heldBy = await findLockHolder(path);
     const mayRetry = heldBy !== null && attempt < MAX_ATTEMPTS;
     try {
-      const found = await verifyOnce(path, { heldBy, progress });
+      const { found } = await verifyOnce(path, { heldBy, progress });
       const isIntact = found.verdict.type === "opens" &&
         found.problems.every(({ type }) => type === "leftover");
       // Concurrent writes can make an intact log look damaged, so retry.
@@ -148,38 +147,39 @@ export interface VerifyOnceOptions {
   readonly heldBy?: number | null | undefined;
   /** Receives the number of bytes that were read. */
   readonly progress?: ProgressListener | undefined;
-  /** Collects what the intact data reveals about each group. */
-  readonly traces?: GroupTraces | undefined;
   /** Receives the intact records. */
   readonly replay?: LogReplay | undefined;
+}
+
+/** A verification, and what a repair needs besides. */
+export interface CheckedDirectory {
+  readonly found: Verification;
+  readonly traces: GroupTraces;
+  /** `undefined` if the identity of the directory cannot be read. */
+  readonly owner: DirectoryOwner | undefined;
 }
 
 /** Like {@linkcode verify}, but without retries. */
 export async function verifyOnce(
   directory: string,
-  { heldBy = null, progress, replay, traces = new Map() }: VerifyOnceOptions,
-): Promise<Verification> {
+  { heldBy = null, progress, replay }: VerifyOnceOptions,
+): Promise<CheckedDirectory> {
   const fileSystem = await freeze(directory, heldBy);
-  const unreadable = new Map<string, UnreadableBlock>();
-  fileSystem.unreadable = unreadable;
+  fileSystem.unreadable = new Map();
   const problems: FileProblem[] = [];
-  const place = { fileSystem, directory, problems, traces, replay };
+  const traces: GroupTraces = new Map();
+  const counts = { segments: 0, frames: 0, records: 0, entries: 0 };
+  const place = { fileSystem, directory, problems, counts, traces, replay };
   const owner = await findOwner(place);
-  const totals = { segments: 0, frames: 0, records: 0, entries: 0 };
   let bytes = 0;
   let snapshots = 0;
   let tail: LogTail | undefined;
   let marker: ShutdownMarker | undefined;
   if (owner !== undefined) {
-    for await (
-      const { path, size, ...report } of verifySegments(place, owner)
-    ) {
-      const { end, last } = report;
+    for await (const segment of verifySegments(place, owner)) {
+      const { end, last, path, size } = segment;
       if (last && end) tail = { path, end, last };
-      totals.segments++;
-      totals.frames += report.frames;
-      totals.records += report.records;
-      totals.entries += report.entries;
+      counts.segments++;
       bytes += size;
       progress?.(bytes);
     }
@@ -190,7 +190,7 @@ export async function verifyOnce(
       progress?.(bytes);
     }
   }
-  for (const { file, offset, why } of unreadable.values()) {
+  for (const { file, offset, why } of fileSystem.unreadable.values()) {
     const what = `cannot be read: ${why}`;
     problems.push({ file, offset, what, type: "damage" });
   }
@@ -198,25 +198,12 @@ export async function verifyOnce(
   // From here on, unreadable blocks cause errors, as they do when a member
   // opens the directory.
   fileSystem.unreadable = undefined;
-  const { verdict, opened, names } = await tryOpen(directory, fileSystem);
+  const verdict = await tryOpen(directory, fileSystem, problems);
   const groups = [...traces.keys()].filter((group) => traces.get(group))
     .sort((a, b) => a - b);
-  const counts = { ...totals, snapshots, groups, bytes };
-  const found = { directory, heldBy, ...counts, verdict };
-  if (opened === undefined) return { ...found, problems };
-  for (const { damage, group } of opened) {
-    if (damage === undefined) continue;
-    const what = `${names.describe(group)} does not start: ${damage.message}`;
-    problems.push({ ...toProblem(damage, directory), what });
-  }
-  const root = join(directory, "snapshots");
-  const classified = problems.map((problem): FileProblem => {
-    const folder = dirname(problem.file);
-    const isOfGroup = dirname(folder) !== root ||
-      opened.some(({ group }) => `${group}` === basename(folder));
-    return isOfGroup ? problem : { ...problem, type: "leftover" };
-  });
-  return { ...found, problems: classified };
+  const totals = { ...counts, snapshots, groups, bytes };
+  const found = { directory, heldBy, ...totals, verdict, problems };
+  return { found, traces, owner };
 }
 
 /** The last intact frame of a log, and the position after it. */
@@ -243,15 +230,6 @@ function findLastFrame(
   return mayContinue ? Infinity : last.sequence;
 }
 
-/** The arguments that all checks share. */
-interface CheckScope {
-  readonly fileSystem: FrozenFileSystem;
-  readonly directory: string;
-  readonly problems: FileProblem[];
-  readonly traces: GroupTraces;
-  readonly replay: LogReplay | undefined;
-}
-
 /**
  * Reads the identity file. If it is damaged, returns the identity in the
  * segments, so that all other files can be checked.
@@ -272,9 +250,7 @@ async function findOwner(
 async function* verifySegments(
   place: CheckScope,
   identity: DirectoryOwner,
-): AsyncGenerator<
-  SegmentReport & { readonly path: string; readonly size: number }
-> {
+): AsyncGenerator<SegmentEnd & { path: string; size: number }> {
   const { fileSystem, directory, problems, traces } = place;
   const sequences = listSegments(fileSystem, directory);
   const ends = new Map<string, FrameHead | undefined>();
@@ -293,7 +269,6 @@ async function* verifySegments(
     const own = { ...place, identity, path, sequence, before };
     try {
       const report = await checkSegment(own);
-      problems.push(...report.problems);
       ends.set(indexPath(path), report.last);
       before = report.last ?? before;
       yield { ...report, path, size: fileSize(fileSystem, path) };
@@ -436,10 +411,7 @@ async function* verifySnapshots(
   }
 }
 
-function namesIn(
-  fileSystem: FrozenFileSystem,
-  folder: string,
-): readonly string[] {
+function namesIn(fileSystem: WalFileSystem, folder: string): string[] {
   try {
     return [...fileSystem.list(folder)].sort();
   } catch (error) {
@@ -449,39 +421,41 @@ function namesIn(
   }
 }
 
-/** Returns whether a host could open the directory, and its groups if so. */
+/**
+ * Returns whether a host could open the directory. If so, adds its damaged groups
+ * to `problems`, and marks the snapshots that belong to no group as leftovers.
+ */
 async function tryOpen(
   directory: string,
   fileSystem: FrozenFileSystem,
-): Promise<
-  & { readonly verdict: DirectoryHealth }
-  & ({ readonly opened: readonly StoredGroup[]; readonly names: GroupNames } | {
-    readonly opened?: never;
-    readonly names?: never;
-  })
-> {
+  problems: FileProblem[],
+): Promise<DirectoryHealth> {
   try {
-    const log = await openFrozen(directory, fileSystem, { asHost: true });
-    const { storage, opened } = log;
-    // Ignore damage to the host's records here, because the caller reports it
+    await using log = await openFrozen(directory, fileSystem, { asHost: true });
+    const { groups, repairs } = log.opened;
+    // Ignore damage to the host's records here, because it is reported below
     // like damage to any other group.
     const recovery = await readRecovery(log).catch((error): undefined => {
       if (isRaftError(error, "unsupportedFormat")) throw error;
     });
     const names = await GroupNames.ofStorage(log);
-    await storage.close();
-    const verdict: DirectoryHealth = recovery?.isFinished === false
-      ? {
-        type: "refused",
-        code: "corrupt",
-        message: describeInterruption(recovery),
-      }
-      : { type: "opens", repairs: opened.repairs };
-    return { verdict, opened: opened.groups, names };
+    for (const { damage, group } of groups) {
+      if (damage === undefined) continue;
+      const what = `${names.describe(group)} does not start: ${damage.message}`;
+      problems.push({ ...toProblem(damage, directory), what });
+    }
+    for (const [at, problem] of problems.entries()) {
+      const folder = dirname(problem.file);
+      const isOfGroup = dirname(folder) !== join(directory, "snapshots") ||
+        groups.some(({ group }) => `${group}` === basename(folder));
+      if (!isOfGroup) problems[at] = { ...problem, type: "leftover" };
+    }
+    if (recovery?.isFinished !== false) return { type: "opens", repairs };
+    const message = describeInterruption(recovery);
+    return { type: "refused", code: "corrupt", message };
   } catch (error) {
     if (!isRaftError(error)) throw error;
-    const { code, message } = error;
-    return { verdict: { type: "refused", code, message } };
+    return { type: "refused", code: error.code, message: error.message };
   }
 }
 

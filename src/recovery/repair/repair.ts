@@ -124,8 +124,8 @@ export interface RepairOutcome extends RepairPlan, Replacement {
 export async function planRepair(directory: string): Promise<RepairPlan> {
   const path = resolve(directory);
   await requireUnlocked(path);
-  const { plan, log } = await examine(path);
-  await log.close();
+  await using cleanup = new AsyncDisposableStack();
+  const { plan } = await examine(await salvage(path, cleanup));
   return plan;
 }
 
@@ -158,9 +158,9 @@ interface Examination {
   readonly lost: readonly Pick<StoredGroup, "group" | "id">[];
 }
 
-async function examine(path: string): Promise<Examination> {
-  const log = await salvage(path);
+async function examine(log: Salvage): Promise<Examination> {
   const { dropped, traces, verification } = log;
+  const path = verification.directory;
   const kept = log.groups.flatMap((source) => {
     const trace = traces.get(source.stored.group);
     return trace ? keptGroup(source, trace) : [];
@@ -171,7 +171,6 @@ async function examine(path: string): Promise<Examination> {
     group === TOMBSTONE_GROUP || lastIndex === 0
   );
   if (isNeeded && isEmpty) {
-    await log.close();
     throw new ToolError(
       `Cannot repair "${path}": it has no usable data: ${dropped[0]?.why}`,
     );
@@ -255,16 +254,13 @@ export async function repair(
 ): Promise<RepairOutcome> {
   const path = resolve(directory);
   await requireUnlocked(path);
+  await using cleanup = new AsyncDisposableStack();
   let outcome!: RepairOutcome; // `announce` runs, or the replacement fails.
   await replaceDirectory(path, "repair", async () => {
-    const examination = await examine(path);
+    const examination = await examine(await salvage(path, cleanup));
     const { log, plan } = examination;
-    const end = () => log.close();
     if (!plan.isNeeded) {
-      await end();
-      throw new ToolError(
-        `Cannot repair "${path}": it needs no repair`,
-      );
+      throw new ToolError(`Cannot repair "${path}": it needs no repair`);
     }
     return {
       deployment: log.owner.deployment,
@@ -280,7 +276,7 @@ export async function repair(
         });
         await nodeFileSystem().syncDirectory(dirname(report));
       },
-      end,
+      end: () => cleanup.disposeAsync(),
     };
   });
   return outcome;

@@ -18,7 +18,7 @@ import {
   MINOR_RELEASE,
   refuseLongRollback,
 } from "../../codec/minor_release.ts";
-import { isRaftError, type RaftError } from "../../contracts/errors.ts";
+import { isRaftError } from "../../contracts/errors.ts";
 import type { Storage, StoredGroup } from "../../contracts/storage.ts";
 import {
   EMPTY_CONF,
@@ -30,12 +30,7 @@ import {
 import { hasRunSinceRecovery } from "../../rsm/restore_group.ts";
 import type { GroupTrace, GroupTraces } from "../inspect/check_segment.ts";
 import type { GroupSource } from "../groups/copy_group.ts";
-import {
-  type DirectoryOwner,
-  openFrozen,
-  readOwner,
-  rebuildOwner,
-} from "../files/data_directory.ts";
+import { type DirectoryOwner, openFrozen } from "../files/data_directory.ts";
 import { streamEntries } from "../groups/source.ts";
 import { FrozenFileSystem } from "../files/frozen_file_system.ts";
 import { LogReplay } from "../inspect/replay.ts";
@@ -59,8 +54,6 @@ interface Readable {
   readonly groups: readonly GroupSource[];
   /** Empty if all required data can be read. */
   readonly dropped: readonly DroppedData[];
-  /** Releases the sources in `groups`. */
-  readonly close: () => Promise<void>;
 }
 
 /** The readable part of a directory, and what is known about the rest. */
@@ -73,24 +66,37 @@ export interface Salvage extends Readable {
 /**
  * Checks all files and finds the readable part of each group.
  *
+ * @param cleanup Closes the sources of the groups when it is disposed of.
  * @throws {ToolError} If the directory has lost its identity, if its recovery was
  *   interrupted, or if opening fails for another reason than damage.
  */
-export async function salvage(directory: string): Promise<Salvage> {
-  const traces: GroupTraces = new Map();
+export async function salvage(
+  directory: string,
+  cleanup: AsyncDisposableStack,
+): Promise<Salvage> {
   const replay = new LogReplay();
   // No `heldBy`: any lock on the directory is our own.
-  const verification = await verifyOnce(directory, { traces, replay });
+  const { found, owner, traces } = await verifyOnce(directory, { replay });
   const view = new FrozenFileSystem();
   const unreadable = view.unreadable = new Map();
-  const readable = await open(directory, view).catch((error) => {
+  const readable = await open(directory, view, cleanup).catch(async (error) => {
     if (!isRaftError(error)) throw error;
     if (error.code !== "corrupt") {
       throw new ToolError(
         `Cannot repair "${directory}": ${error.code}: ${error.message}`,
       );
     }
-    return rebuild(directory, view, { error, replay, traces });
+    if (owner === undefined) {
+      throw new ToolError(
+        `Cannot repair "${directory}": neither the identity file nor any segment has a valid header`,
+      );
+    }
+    const log = toReadSource(directory, view, owner);
+    const store = new SnapshotStore(log);
+    cleanup.defer(() => store.close());
+    const { file = "", offset = 0, message: why } = error;
+    const groups = await rebuild(log, store, { replay, traces });
+    return { owner, groups, dropped: [{ file, offset, why }] };
   });
   const dropped = [...readable.dropped, ...unreadable.values()];
   const log = toReadSource(directory, view, readable.owner);
@@ -101,13 +107,12 @@ export async function salvage(directory: string): Promise<Salvage> {
   // If a member has run since the recovery, then the recovery did finish, and
   // the damage has destroyed the record that says so.
   if (recovery?.isFinished === false && !await hasAnyRun(members)) {
-    await readable.close();
     throw new ToolError(
       `Cannot repair "${directory}": ${describeInterruption(recovery)}`,
     );
   }
   const groups = [...members, ...toHostLog(entries)];
-  return { ...readable, groups, dropped, replay, traces, verification };
+  return { ...readable, groups, dropped, replay, traces, verification: found };
 }
 
 async function hasAnyRun(groups: readonly GroupSource[]): Promise<boolean> {
@@ -191,21 +196,14 @@ export function findMemberId(
 
 /** Reads a log that does not open, from its intact records and snapshots. */
 async function rebuild(
-  directory: string,
-  fileSystem: FrozenFileSystem,
-  { error, replay, traces }: {
-    readonly error: RaftError;
-    readonly replay: LogReplay;
-    readonly traces: GroupTraces;
-  },
-): Promise<Readable> {
-  const owner = await findOwner(fileSystem, directory);
-  const log = toReadSource(directory, fileSystem, owner);
-  const store = new SnapshotStore(log);
+  log: ReadSource,
+  store: SnapshotStore,
+  { replay, traces }: Pick<Salvage, "replay" | "traces">,
+): Promise<GroupSource[]> {
   const snapshots = await store.open();
-  const groups = replay.groups.flatMap((replayed): GroupSource[] => {
+  return replay.groups.flatMap((replayed): GroupSource[] => {
     const { group } = replayed;
-    const id = replayed.id ?? findMemberId(traces.get(group), owner);
+    const id = replayed.id ?? findMemberId(traces.get(group), log.identity);
     const file = snapshots.get(group)?.find((snapshot) =>
       snapshot.state === "whole"
     );
@@ -219,9 +217,6 @@ async function rebuild(
     };
     return [{ storage, stored: describeGroup(state) }];
   });
-  const { file = "", offset = 0, message: why } = error;
-  const dropped = [{ file, offset, why }];
-  return { owner, groups, dropped, close: () => store.close() };
 }
 
 function describeGroup(state: GroupState): StoredGroup {
@@ -229,23 +224,6 @@ function describeGroup(state: GroupState): StoredGroup {
   const { firstIndex, lastIndex, prevTerm, termRuns } = state;
   const bounds = { firstIndex, lastIndex, prevTerm, termRuns };
   return { group, id, hardState, conf, snapshot, ...bounds, tail: [] };
-}
-
-/** Reads the identity file, or else the identity in the segments. */
-async function findOwner(
-  view: FrozenFileSystem,
-  directory: string,
-): Promise<DirectoryOwner> {
-  try {
-    return await readOwner(view, directory);
-  } catch (error) {
-    if (!isRaftError(error, "corrupt")) throw error;
-  }
-  const owner = await rebuildOwner(view, directory);
-  if (owner !== undefined) return owner;
-  throw new ToolError(
-    `Cannot repair "${directory}": neither the identity file nor any segment has a valid header`,
-  );
 }
 
 /**
@@ -256,8 +234,10 @@ async function findOwner(
 async function open(
   directory: string,
   view: FrozenFileSystem,
+  cleanup: AsyncDisposableStack,
 ): Promise<Readable> {
-  const { opened, owner, storage } = await openFrozen(directory, view);
+  const log = cleanup.use(await openFrozen(directory, view));
+  const { opened, owner, storage } = log;
   const groups: GroupSource[] = [];
   const dropped: DroppedData[] = [];
   for (const stored of opened.groups) {
@@ -279,7 +259,7 @@ async function open(
     const hardState = { ...stored.hardState, commit };
     groups.push({ storage, stored: { ...stored, hardState, lastIndex } });
   }
-  return { owner, groups, dropped, close: () => storage.close() };
+  return { owner, groups, dropped };
 }
 
 async function readOneByOne(

@@ -134,7 +134,7 @@ export interface RestoreOptions {
   readonly progress?: ProgressListener | undefined;
 }
 
-const OPTIONS = z.strictObject(
+export const RESTORE_OPTIONS = z.strictObject(
   {
     file: PATH,
     others: z._default(z.array(PATH), []),
@@ -228,7 +228,7 @@ async function verifyBytes(
 export async function restore(
   options: RestoreOptions,
 ): Promise<RestoreOutcome> {
-  options = parseOptions("Cannot restore", OPTIONS, options);
+  options = parseOptions("Cannot restore", RESTORE_OPTIONS, options);
   const { directory, deployment, storage: given } = options;
   const storage = directory === undefined
     ? given
@@ -257,7 +257,7 @@ export async function prepareRestore(
   open: (file: string) => AsyncIterable<Uint8Array> = readFile,
   clock: RecoveryClock = inOwnSecond,
 ): Promise<{ checked: CheckedBackup; conf: ConfState; recovery: Recovery }> {
-  const options = parseOptions("Cannot restore", OPTIONS, given);
+  const options = parseOptions("Cannot restore", RESTORE_OPTIONS, given);
   const { file, id, others, progress, skipRevisions } = options;
   const main = await verifyBytes(file, open(file));
   const backups = [main];

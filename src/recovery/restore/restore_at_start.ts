@@ -5,16 +5,10 @@
  * @module
  */
 import * as z from "zod/mini";
-import { PATH } from "../../codec/kinds/path.ts";
-import {
-  type OptionShape,
-  parseOptions,
-  wholeNumber,
-} from "../../codec/options.ts";
+import { parseOptions } from "../../codec/options.ts";
 import { TOMBSTONE_GROUP } from "../../codec/host_records.ts";
 import type { OpenedStorage, Storage } from "../../contracts/storage.ts";
 import type { GroupId } from "../../core/types.ts";
-import { MAX_SKIP } from "../../codec/recovery_term.ts";
 import {
   openTarget,
   readRecovery,
@@ -24,6 +18,7 @@ import {
 import {
   prepareRestore,
   requireLogOrEmpty,
+  RESTORE_OPTIONS,
   type RestoreOptions,
 } from "./restore.ts";
 import { ToolError } from "../tool_error.ts";
@@ -32,15 +27,10 @@ import { ToolError } from "../tool_error.ts";
 export interface RestoreAtStart
   extends Pick<RestoreOptions, "file" | "sameDeployment" | "skipRevisions"> {}
 
+const { file, sameDeployment, skipRevisions } = RESTORE_OPTIONS.shape;
 const OPTIONS = z.object({
   recovery: z.object({
-    restore: z.strictObject(
-      {
-        file: PATH,
-        sameDeployment: z.optional(z.boolean()),
-        skipRevisions: z.optional(wholeNumber(1, MAX_SKIP)),
-      } satisfies OptionShape<RestoreAtStart>,
-    ),
+    restore: z.strictObject({ file, sameDeployment, skipRevisions }),
   }),
 });
 
