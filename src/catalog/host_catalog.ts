@@ -4,30 +4,20 @@
  *
  * @module
  */
-import type { GroupId } from "../core/types.ts";
 import { directoryOf } from "../host/access.ts";
 import { LocalGroup } from "../host/local_group.ts";
 import type { AnyGroup } from "../host/raft_group.ts";
 import { LocalHost } from "../host/local_host.ts";
 import { isObject } from "../util/is_object.ts";
-import type { Entries } from "./list/view.ts";
 import type { Moves } from "./moves.ts";
-import type { StepProblems } from "./reconcile/step_problems.ts";
+import type { LocalGroups } from "./reconcile/local_groups.ts";
 import type { Catalog } from "./types.ts";
 
 /** The value of `GroupDirectory.started`. */
 export interface HostCatalog {
   readonly catalog: Catalog<AnyGroup>;
   readonly moves: Moves;
-  readonly groups: {
-    readonly list: Entries;
-    readonly problems: StepProblems;
-    /**
-     * Finds a member even before the catalog is ready, so that the admin app
-     * can show it.
-     */
-    activeMemberAt(group: GroupId): AnyGroup | undefined;
-  };
+  readonly groups: Pick<LocalGroups, "activeMemberAt" | "list" | "problems">;
 }
 
 export function isCatalog(value: unknown): value is Catalog<unknown> {

@@ -249,15 +249,13 @@ export class Moves implements MoveSteps {
     }
   }
 
-  async inspect(name: string, plan: MovePlan): Promise<StepOutput<"inspect">> {
-    return await this.#inspect(name, plan, await this.#catchUp(name));
-  }
-
-  async #inspect(
+  /** @param outcome `unknown` if the caller has already changed the list. */
+  async inspect(
     name: string,
     plan: MovePlan,
-    wait: CatalogWait,
+    outcome?: "unknown",
   ): Promise<StepOutput<"inspect">> {
+    const wait = await this.#catchUp(name, outcome);
     const { list } = this.#groups;
     const arrival = describeArrival(list, name, plan, this.#cluster);
     const entry = this.#findEntry(name);
@@ -275,11 +273,7 @@ export class Moves implements MoveSteps {
     if (mayDecide(this.#groups.list, name, plan, this.#cluster)) {
       await this.#steps.transact(decision(plan, null), wait);
     }
-    return await this.#inspect(
-      name,
-      plan,
-      await this.#catchUp(name, "unknown"),
-    );
+    return await this.inspect(name, plan, "unknown");
   }
 
   // The source.

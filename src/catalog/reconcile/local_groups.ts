@@ -198,7 +198,10 @@ export class LocalGroups {
     return this.#running.get(groupOf(entry) ?? 0)?.member;
   }
 
-  /** Returns the member of an active group by its number. */
+  /**
+   * Returns the member of an active group by its number, even before the catalog is
+   * ready, so that the admin app can show it.
+   */
   activeMemberAt(group: GroupId): LocalGroup | undefined {
     const running = this.#running.get(group);
     return running?.announced && running.member;

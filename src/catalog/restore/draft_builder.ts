@@ -403,10 +403,7 @@ export class DraftBuilder {
 
 /** @throws {RaftError} Unless a state fits beside the `usedBytes` of other groups. */
 export function checkRoom(
-  { groupOptions, host }: Pick<
-    LocalGroupsOptions,
-    "groupOptions" | "host"
-  >,
+  { groupOptions, host }: LocalGroupsOptions,
   { bytes, name, usedBytes }: {
     readonly name: string;
     readonly bytes: number;
