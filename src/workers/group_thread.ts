@@ -84,16 +84,7 @@ export class GroupThread {
   #waitingBytes = 0;
   /** The latest purge, unless it has failed or a group was destroyed since. */
   #purged: Promise<unknown> | undefined;
-  #status: HostStatus = {
-    turnCount: 0,
-    writeCount: 0,
-    frameCount: 0,
-    ignoredCount: 0,
-    refusedCount: 0,
-    groupCount: 0,
-    waiting: [],
-    draining: false,
-  };
+  #status: HostStatus | undefined;
   /** The latest state of each connection. */
   readonly #peers = new Map<string, HostEvent>();
   /** What the worker's host has repaired or found damaged. */
@@ -132,8 +123,8 @@ export class GroupThread {
     this.rpc = new RpcChannel(port, this.#clock, served, { isOpen: false });
   }
 
-  /** Counters of the worker's host. */
-  get status(): HostStatus {
+  /** Counters of the worker's host. `undefined` until it has reported them. */
+  get status(): HostStatus | undefined {
     return this.#status;
   }
 
@@ -315,7 +306,7 @@ export class GroupThread {
       `Worker ${this.#number} has ended: ${reason}`,
     );
     this.rpc.close(error);
-    this.#status = { ...this.#status, groupCount: 0, waiting: [] };
+    this.#status &&= { ...this.#status, groupCount: 0, waiting: [] };
     this.#peers.clear();
     // After an error, some runtimes continue to run the thread.
     this.#thread.terminate();

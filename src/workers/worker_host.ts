@@ -201,8 +201,9 @@ export class WorkerHost<M extends Machines = Machines>
 
   /** Returns the sums of the counters of all workers. */
   status(): HostStatus {
+    const statuses = this.#threads.flatMap(({ status }) => status ?? []);
     const sum = (name: keyof HostStatus & `${string}Count`) =>
-      this.#threads.reduce((total, { status }) => total + status[name], 0);
+      statuses.reduce((total, status) => total + status[name], 0);
     return {
       turnCount: sum("turnCount"),
       writeCount: sum("writeCount"),
@@ -210,7 +211,7 @@ export class WorkerHost<M extends Machines = Machines>
       ignoredCount: sum("ignoredCount"),
       refusedCount: sum("refusedCount"),
       groupCount: sum("groupCount"),
-      waiting: this.#threads.flatMap(({ status }) => status.waiting),
+      waiting: statuses.flatMap(({ waiting }) => waiting),
       draining: this.#threads.some(({ isDraining }) => isDraining),
     };
   }
