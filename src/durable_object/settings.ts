@@ -312,15 +312,7 @@ function withDefaults(
   options: DurableOptions,
   action: string,
 ): DurableSettings["member"] {
-  const {
-    deployment,
-    limits,
-    log,
-    recovery,
-    sessions,
-    snapshots,
-    tuning,
-  } = options;
+  const { deployment, log, recovery, tuning } = options;
   if (tuning?.leaseReads === true) {
     throw new RangeError(
       `${action}: tuning.leaseReads is unsafe, because the clock of Workers can lag behind`,
@@ -332,20 +324,20 @@ function withDefaults(
     recovery,
     limits: {
       ...DURABLE_LIMITS,
-      ...withoutUndefined(limits),
+      ...withoutUndefined(options.limits),
     },
     sessions: {
       maxRetiredClients: 10_000,
       maxResults: 16_384,
       maxResultBytes: 4 * MIB,
-      ...withoutUndefined(sessions),
+      ...withoutUndefined(options.sessions),
     },
     // After each hibernation, a member replays the log since its snapshot.
     snapshots: {
       entries: 1_000,
       bytes: 4 * MIB,
       trailing: 500,
-      ...withoutUndefined(snapshots),
+      ...withoutUndefined(options.snapshots),
     },
     tuning: {
       maxInflightBytes: 2 * MIB,
