@@ -10,7 +10,12 @@ import type {
   StorageRepair,
 } from "../../src/contracts/storage.ts";
 import { isRaftError } from "../../src/contracts/errors.ts";
-import type { GroupId, LogIndex, SnapshotMeta } from "../../src/core/types.ts";
+import type {
+  Entry,
+  GroupId,
+  LogIndex,
+  SnapshotMeta,
+} from "../../src/core/types.ts";
 import { AcceptedGroups } from "./accepted_groups.ts";
 import { Compactor } from "./compaction.ts";
 import { openDirectory } from "./directory.ts";
@@ -27,7 +32,7 @@ import { SegmentIndexer } from "./segment_indexer.ts";
 import { chooseSnapshot, type SnapshotChoice } from "./snapshot_choice.ts";
 import type { StoredSnapshotFile } from "./snapshots/snapshot_file.ts";
 import { SnapshotStore } from "./snapshots/store.ts";
-import { readTails, type Tails } from "./tail_reader.ts";
+import { readTails } from "./tail_reader.ts";
 
 /** The parts of an open log. */
 export interface OpenLog {
@@ -103,13 +108,16 @@ async function openLocked(
   const place = { fileSystem, directory, identity: owner.identity };
   const store = new SnapshotStore({ ...place, retain: retainSnapshots });
   const choices = new SnapshotChoices(store, directory);
-  let tails: Tails["entries"] = new Map();
+  let tails = new Map<GroupId, Entry[]>();
   const recovered = await recoverLog(place, async (groups) => {
     await choices.choose(groups);
     // Recovery reads only the indexes of sealed segments. Reading the newest
     // entries now reveals damage before any file of the group is modified.
     const source = { ...place, recordSeed: owner.recordSeed };
-    tails = await readNewest(settings, source, { groups, choices });
+    const states = groups.list();
+    const maxBytes = tailBytesPerGroup(settings.tailBytes, states.length);
+    const snapshotOf = (state: GroupState) => choices.of(state).index;
+    tails = await readTails(source, states, maxBytes, snapshotOf);
   });
   const log = assemble(settings, {
     ...owner,
@@ -206,24 +214,6 @@ function assemble(
     settled: () => writer.flush(),
   });
   return { lock, writer, groups, accepted, source, store, compactor, indexer };
-}
-
-/** Reads the newest entries of each group, and records any damage in them. */
-async function readNewest(
-  settings: WalSettings,
-  source: RecordSource,
-  found: { readonly groups: GroupTable; readonly choices: SnapshotChoices },
-): Promise<Tails["entries"]> {
-  const states = found.groups.list();
-  const tailBytes = tailBytesPerGroup(settings.tailBytes, states.length);
-  const { entries, damages } = await readTails(
-    source,
-    states.filter(({ damage }) => damage === undefined),
-    tailBytes,
-    (state) => found.choices.of(state).index,
-  );
-  for (const state of states) state.damage ??= damages.get(state.group);
-  return entries;
 }
 
 /** Decides which of the stored snapshots to use, keep and remove. */

@@ -4,7 +4,7 @@
  *
  * @module
  */
-import { isRaftError, type RaftError } from "../../src/contracts/errors.ts";
+import type { RaftError } from "../../src/contracts/errors.ts";
 import type { ReadRange } from "../../src/contracts/storage.ts";
 import {
   type Entry,
@@ -13,7 +13,7 @@ import {
   type LogIndex,
 } from "../../src/core/types.ts";
 import type { RecordPlace } from "./entry_index.ts";
-import { corruption, failed } from "../common/errors.ts";
+import { corruption, failed, isDamage } from "../common/errors.ts";
 import { readFully } from "../node/file_system.ts";
 import { RUN_RECORD_HEAD_BYTES } from "./format.ts";
 import { viewOf } from "../../src/util/bytes.ts";
@@ -43,6 +43,18 @@ export interface WantedRecord {
 export interface WantedRun extends WantedRecord {
   readonly from: LogIndex;
   readonly through: LogIndex;
+}
+
+/** Nearby records of one segment, which one read can fetch. */
+type Span<R> = readonly [R, ...R[]];
+
+/** A wanted record and its verified content. */
+type FoundRecord<R> = readonly [wanted: R, record: RecordView];
+
+/** A record that is damaged, or that the disk cannot read. */
+export interface DamagedRecord<R> {
+  readonly wanted: R;
+  readonly error: RaftError;
 }
 
 /** Where to read records. */
@@ -85,20 +97,18 @@ async function readRuns(
 ): Promise<Entry[]> {
   const entries: Entry[] = [];
   let bytes = 0;
-  for (let at = 0; at < runs.length;) {
+  for (let at = 0;;) {
     const span = takeSpan(runs, at);
+    if (span === undefined) return entries;
     at += span.length;
-    const found = (await readSpan(source, span)).flatMap((record, i) => {
-      const run = span[i];
-      return run === undefined ? [] : readRun(record, run.from, run.through);
-    });
+    const found = (await readSpan(source, span))
+      .flatMap(([run, record]) => readRun(record, run.from, run.through));
     for (const entry of found) {
       bytes += entryBytes(entry);
       if (entries.length > 0 && bytes > maxBytes) return entries;
       entries.push(entry);
     }
   }
-  return entries;
 }
 
 function planRuns(
@@ -126,79 +136,89 @@ function planRuns(
 }
 
 /**
- * Returns the records that one read can fetch, from position `at` on. Returns
- * at least one, and at most `maxCount`.
+ * Reads records in order, and yields each span of intact records and each
+ * damaged record.
+ *
+ * @throws {RaftError} `storageFailed` if the file system fails for a reason
+ * other than damage.
  */
-export function takeSpan<R extends WantedRecord>(
+export async function* examineRecords<R extends WantedRecord>(
+  source: RecordSource,
+  records: readonly R[],
+): AsyncGenerator<FoundRecord<R>[] | DamagedRecord<R>, void> {
+  // Records per read: halved after a damaged read to isolate the bad record,
+  // and doubled after an intact one.
+  let maxCount = Infinity;
+  for (let at = 0;;) {
+    const span = takeSpan(records, at, maxCount);
+    if (span === undefined) return;
+    try {
+      yield await readSpan(source, span);
+      maxCount *= 2;
+    } catch (error) {
+      if (!isDamage(error)) throw error;
+      maxCount = Math.ceil(span.length / 2);
+      if (span.length > 1) continue;
+      yield { wanted: span[0], error };
+    }
+    at += span.length;
+  }
+}
+
+/**
+ * Returns the span of at most `maxCount` records that starts at position `at`,
+ * or `undefined` after the last record.
+ */
+function takeSpan<R extends WantedRecord>(
   records: readonly R[],
   at: number,
   maxCount: number = Infinity,
-): R[] {
-  const span: R[] = [];
-  for (let i = at; i < records.length && span.length < maxCount; i++) {
-    const record = records[i];
-    if (record === undefined) break;
-    const first = span[0];
-    if (first !== undefined) {
-      const { segment, offset, bytes } = record.place;
-      const end = offset + bytes - first.place.offset;
-      // After relocation, a record with higher indexes can have a lower offset.
-      const followsFirst = segment === first.place.segment &&
-        offset >= first.place.offset;
-      if (!followsFirst || end > SPAN_BYTES) break;
-    }
+): Span<R> | undefined {
+  const first = records[at];
+  if (first === undefined) return undefined;
+  const span: [R, ...R[]] = [first];
+  while (span.length < maxCount) {
+    const record = records[at + span.length];
+    if (record?.place.segment !== first.place.segment) break;
+    const start = record.place.offset - first.place.offset;
+    // After relocation, a record with higher indexes can have a lower offset.
+    if (start < 0 || start + record.place.bytes > SPAN_BYTES) break;
     span.push(record);
   }
   return span;
 }
 
 /**
- * Reads nearby records of one segment. Returns them in the order of `span`.
+ * Reads and verifies the records of a span.
  *
  * @throws {RaftError} `corrupt`, or `storageFailed` if the file system fails.
  */
-export async function readSpan(
+async function readSpan<R extends WantedRecord>(
   source: RecordSource,
-  span: readonly WantedRecord[],
-): Promise<RecordView[]> {
-  const records = await examineSpan(source, span);
-  return records.map((record) => {
-    if (isRaftError(record)) throw record;
-    return record;
-  });
-}
-
-/**
- * Like {@linkcode readSpan}, but returns a `corrupt` error in place of each
- * damaged record.
- *
- * @throws {RaftError} `storageFailed` if the file system fails.
- */
-export async function examineSpan(
-  source: RecordSource,
-  span: readonly WantedRecord[],
-): Promise<(RecordView | RaftError)[]> {
-  const first = span[0]?.place;
-  if (first === undefined) return [];
+  span: Span<R>,
+): Promise<FoundRecord<R>[]> {
+  const first = span[0].place;
   const path = segmentPath(source.directory, first.segment);
   let end = first.offset;
   for (const { place } of span) end = Math.max(end, place.offset + place.bytes);
   const bytes = await readBytes(source, path, first.offset, end);
   const view = viewOf(bytes);
-  return span.map(({ group, place }) => {
+  return span.map((wanted) => {
+    const { group, place } = wanted;
     const at = { file: path, offset: place.offset };
     let record: RecordView;
     try {
       record = readRecord(bytes, view, place.offset - first.offset);
     } catch (error) {
-      return corruption(at, "the record is damaged", error);
+      throw corruption(at, "the record is damaged", error);
     }
     // The record's own checksum proves that it is intact. The checksum kept in
     // memory proves that it is the expected record and not an older one (H61).
     const isExpected = record.checksum === place.checksum &&
       isRunRecord(record.type) && record.group === group &&
       isIntact(record, source.recordSeed);
-    return isExpected ? record : corruption(at, "the record is damaged");
+    if (isExpected) return [wanted, record];
+    throw corruption(at, "the record is damaged");
   });
 }
 

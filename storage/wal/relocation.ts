@@ -5,14 +5,16 @@
  * @module
  */
 import type { GroupId, LogIndex } from "../../src/core/types.ts";
-import { isRaftError, type RaftError } from "../../src/contracts/errors.ts";
 import type { StorageDamage } from "../../src/contracts/storage.ts";
 import type { RecordPlace } from "./entry_index.ts";
-import { isDamage } from "../common/errors.ts";
 import type { FrameBuilder } from "./frame_builder.ts";
 import type { GroupTable } from "./groups.ts";
 import type { LogWriter } from "./log_writer.ts";
-import { type ReadSource, readSpan, takeSpan } from "./reader.ts";
+import {
+  type DamagedRecord,
+  examineRecords,
+  type ReadSource,
+} from "./reader.ts";
 import { readRunHead, type RecordView, sliceRun } from "./records.ts";
 import { segmentPath } from "./segment.ts";
 import { isInstance } from "../../src/util/realm.ts";
@@ -69,22 +71,15 @@ export async function relocate(
   const { source, groups, writer, isStopping } = options;
   const records = plan(segment, groups);
   const release = source.hold([segment]);
-  // Records per step: halved after a damaged read to isolate the bad record,
-  // and doubled after an intact one.
-  let maxCount = Infinity;
   let writtenBytes = writer.writtenBytes;
   try {
-    for (let at = 0; at < records.length && !isStopping();) {
-      const span = takeSpan(records, at, maxCount);
-      const views = await readIntact(source, span);
-      if (isRaftError(views)) {
-        if (span.length === 1) await drop(records[at++], views, options);
-        maxCount = Math.ceil(span.length / 2);
+    for await (const found of examineRecords(source, records)) {
+      if (isStopping()) return;
+      if ("error" in found) {
+        await drop(found, options);
         continue;
       }
-      at += span.length;
-      maxCount *= 2;
-      const bytes = span.reduce((sum, { place }) => sum + place.bytes, 0);
+      const bytes = found.reduce((sum, [{ place }]) => sum + place.bytes, 0);
       const enough = writtenBytes + MAX_GROWTH * bytes;
       // Yield to foreground writes.
       for (let i = 0; i < MAX_YIELDS && writer.isBusy; i++) {
@@ -93,7 +88,9 @@ export async function relocate(
       }
       writtenBytes = writer.writtenBytes;
       await writer.insert((builder) => {
-        views.forEach((view, i) => copyLive(builder, groups, view, span[i]));
+        for (const [moved, view] of found) {
+          copyLive(builder, groups, view, moved);
+        }
       });
     }
   } finally {
@@ -101,28 +98,13 @@ export async function relocate(
   }
 }
 
-/** Reads records. Returns the error if one of them is damaged. */
-async function readIntact(
-  source: ReadSource,
-  span: readonly MovedRecord[],
-): Promise<readonly RecordView[] | RaftError> {
-  try {
-    return await readSpan(source, span);
-  } catch (error) {
-    if (isDamage(error)) return error;
-    throw error;
-  }
-}
-
 /** Drops the entries of a damaged record and all entries before them. */
 async function drop(
-  record: MovedRecord | undefined,
-  { message }: RaftError,
+  { wanted, error: { message } }: DamagedRecord<MovedRecord>,
   { compact, groups, onDamage, source }: RelocationOptions,
 ): Promise<void> {
-  if (record === undefined) return;
-  const { group, place } = record;
-  const live = livePart(groups, record);
+  const { group, place } = wanted;
+  const live = livePart(groups, wanted);
   if (live === undefined) return;
   try {
     await compact(group, live.through);
@@ -149,9 +131,8 @@ function copyLive(
   builder: FrameBuilder,
   groups: GroupTable,
   view: RecordView,
-  moved: MovedRecord | undefined,
+  moved: MovedRecord,
 ): void {
-  if (moved === undefined) return;
   const live = livePart(groups, moved);
   if (live === undefined) return;
   const { from, through } = live;

@@ -5,17 +5,10 @@
  *
  * @module
  */
-import { isRaftError, type RaftError } from "../../src/contracts/errors.ts";
 import type { Entry, GroupId, LogIndex } from "../../src/core/types.ts";
 import type { GroupState } from "./groups.ts";
-import {
-  examineSpan,
-  type RecordSource,
-  takeSpan,
-  type WantedRun,
-} from "./reader.ts";
-import { isDamage } from "../common/errors.ts";
-import { readRun, type RecordView } from "./records.ts";
+import { examineRecords, type RecordSource, type WantedRun } from "./reader.ts";
+import { readRun } from "./records.ts";
 import { newestEntries } from "../common/log_bounds.ts";
 
 /**
@@ -24,17 +17,15 @@ import { newestEntries } from "../common/log_bounds.ts";
  */
 const OVERHEAD_BYTES = 400;
 
-/** The newest entries of all groups. */
-export interface Tails {
-  /** Entries by group. Omits groups whose tail is empty or damaged. */
-  readonly entries: ReadonlyMap<GroupId, readonly Entry[]>;
-  /** The first error of each group with damaged or unreadable entries. */
-  readonly damages: ReadonlyMap<GroupId, RaftError>;
+/** A part of a group's tail. */
+interface TailRun extends WantedRun {
+  readonly state: GroupState;
 }
 
 /**
  * Reads the newest entries of each group, with at most `maxBytes` of memory per
- * group, including runtime overhead.
+ * group, including runtime overhead. A group with damaged or unreadable entries
+ * gets no tail, and its `damage` is set to the first error.
  *
  * Leaves out the entries that the group's snapshot contains. The group needs
  * them only for slow followers, so damage in them must not stop the group.
@@ -47,32 +38,24 @@ export async function readTails(
   states: readonly GroupState[],
   maxBytes: number,
   snapshotOf: (state: GroupState) => LogIndex,
-): Promise<Tails> {
-  const runs = states.flatMap((state) =>
-    planTail(state, maxBytes, snapshotOf(state))
-  );
+): Promise<Map<GroupId, Entry[]>> {
+  const runs = states.filter(({ damage }) => damage === undefined)
+    .flatMap((state) => planTail(state, maxBytes, snapshotOf(state)));
   runs.sort((a, b) =>
     a.place.segment - b.place.segment || a.place.offset - b.place.offset
   );
   const tails = new Map<GroupId, Entry[]>();
-  const damages = new Map<GroupId, RaftError>();
-  for (let at = 0; at < runs.length;) {
-    const span = takeSpan(runs, at);
-    at += span.length;
-    const records = await examineEach(source, span);
-    records.forEach((record, i) => {
-      const run = span[i];
-      if (run === undefined || damages.has(run.group)) return;
-      if (isRaftError(record)) {
-        damages.set(run.group, record);
-        tails.delete(run.group);
-        return;
-      }
-      const tail = tails.getOrInsert(run.group, []);
-      for (const entry of readRun(record, run.from, run.through)) {
-        tail.push(entry);
-      }
-    });
+  for await (const found of examineRecords(source, runs)) {
+    if ("error" in found) {
+      found.wanted.state.damage ??= found.error;
+      tails.delete(found.wanted.group);
+      continue;
+    }
+    for (const [{ from, group, state, through }, record] of found) {
+      if (state.damage !== undefined) continue;
+      const tail = tails.getOrInsert(group, []);
+      for (const entry of readRun(record, from, through)) tail.push(entry);
+    }
   }
   for (const [group, tail] of tails) {
     // Relocated entries can follow newer ones in the file.
@@ -81,26 +64,7 @@ export async function readTails(
     // memory than their records.
     tails.set(group, newestEntries(tail, maxBytes, OVERHEAD_BYTES));
   }
-  return { entries: tails, damages };
-}
-
-/**
- * Examines records, falling back to one read per record after an I/O error to
- * find out which groups are affected.
- */
-async function examineEach(
-  source: RecordSource,
-  span: readonly WantedRun[],
-): Promise<(RecordView | RaftError)[]> {
-  try {
-    return await examineSpan(source, span);
-  } catch (error) {
-    if (!isDamage(error)) throw error;
-    if (span.length === 1) return [error];
-  }
-  const records: (RecordView | RaftError)[] = [];
-  for (const run of span) records.push(...await examineEach(source, [run]));
-  return records;
+  return tails;
 }
 
 /** Returns the records with the newest entries after `after`, newest first. */
@@ -108,9 +72,9 @@ function planTail(
   state: GroupState,
   maxBytes: number,
   after: LogIndex,
-): WantedRun[] {
+): TailRun[] {
   const { group, index, lastIndex } = state;
-  const runs: WantedRun[] = [];
+  const runs: TailRun[] = [];
   let bytes = 0;
   let through = lastIndex;
   for (let row = index.rows - 1; row >= 0 && through > after; row--) {
@@ -118,7 +82,7 @@ function planTail(
     const place = index.placeOf(row);
     bytes += place.bytes + OVERHEAD_BYTES * (through + 1 - from);
     if (bytes > maxBytes) break;
-    runs.push({ group, from, through, place });
+    runs.push({ group, from, through, place, state });
     through = from - 1;
   }
   return runs;
