@@ -31,7 +31,7 @@ import {
   HARDEN,
   isHarmless,
   readOne,
-  readRow,
+  readRows,
   runtimeDriver,
   type SqliteDatabase,
 } from "./sqlite_driver.ts";
@@ -245,7 +245,7 @@ export class JournalGuard {
 
   /** Returns the number of frames that remain only in the journal. */
   #checkpoint(): number {
-    const row = readRow(this.#writer, "PRAGMA wal_checkpoint(PASSIVE)");
+    const [row] = readRows(this.#writer, "PRAGMA wal_checkpoint(PASSIVE)");
     const count = (name: string) => Number(readField(row, name));
     return count("busy") ? Infinity : count("log") - count("checkpointed");
   }

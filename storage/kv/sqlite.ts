@@ -48,6 +48,7 @@ import {
   isHarmless,
   primaryCode,
   readOne,
+  readRows,
   runtimeDriver,
   type SqliteDatabase,
 } from "./sqlite_driver.ts";
@@ -222,19 +223,9 @@ function readCount(
   return Number(readOne(database, `PRAGMA ${pragma}`, pragma));
 }
 
-/** Deno's `exec` stops at the first row, and its errors have no result code. */
-function runToEnd(database: SqliteDatabase, sql: string): void {
-  const statement = database.prepare(sql);
-  try {
-    statement.all();
-  } finally {
-    statement.finalize?.();
-  }
-}
-
 function vacuum(database: SqliteDatabase): void {
   try {
-    runToEnd(database, "VACUUM");
+    readRows(database, "VACUUM");
   } catch (cause) {
     // On Node, an I/O error lacks its extended code only while the temporary copy
     // is built, which is before the database changes.
@@ -357,9 +348,9 @@ class SqliteKv implements OrderedKv {
     // The checkpoint removes the pages that the previous step freed from the
     // file. It also lets this step overwrite the journal from its start, so
     // the step works on a full disk.
-    runToEnd(database, "PRAGMA wal_checkpoint(RESTART)");
+    readRows(database, "PRAGMA wal_checkpoint(RESTART)");
     const free = readCount(database, "freelist_count");
-    runToEnd(database, `PRAGMA incremental_vacuum(${SHRINK_PAGES})`);
+    readRows(database, `PRAGMA incremental_vacuum(${SHRINK_PAGES})`);
     this.#isShrinking = readCount(database, "freelist_count") < free;
     return this.#isShrinking;
   }

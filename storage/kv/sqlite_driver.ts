@@ -41,14 +41,17 @@ export function readOne(
   sql: string,
   field: string,
 ): unknown {
-  return readField(readRow(database, sql), field);
+  return readField(readRows(database, sql)[0], field);
 }
 
-/** Returns the first row of a query. */
-export function readRow(database: SqliteDatabase, sql: string): unknown {
+/**
+ * Runs a statement to its end, and returns its rows. Deno's `exec` stops at the
+ * first row, and its errors have no result code.
+ */
+export function readRows(database: SqliteDatabase, sql: string): unknown[] {
   const statement = database.prepare(sql);
   try {
-    return statement.get();
+    return statement.all();
   } finally {
     statement.finalize?.();
   }
@@ -125,38 +128,31 @@ export const IOERR_WRITE = 778;
 /** SQLite reports this if it finds no space for the `-shm` file. */
 const IOERR_SHMSIZE = 4874;
 
-const PRIMARY_CODES: ReadonlyMap<number, string> = new Map([
-  [5, "BUSY"],
-  [6, "LOCKED"],
-  [7, "NOMEM"],
-  [11, "CORRUPT"],
-  [13, "FULL"],
-  [14, "CANTOPEN"],
-  [26, "NOTADB"],
-]);
+/** The result codes that the engine distinguishes, and a part of their messages. */
+const PRIMARY_CODES = [
+  { value: 5, name: "BUSY", text: "database is locked" },
+  { value: 6, name: "LOCKED", text: "table is locked" },
+  { value: 7, name: "NOMEM", text: "out of memory" },
+  { value: 11, name: "CORRUPT", text: "disk image is malformed" },
+  { value: 13, name: "FULL", text: "disk is full" },
+  { value: 14, name: "CANTOPEN", text: "unable to open database file" },
+  { value: 26, name: "NOTADB", text: "is not a database" },
+] as const;
 
 /** Returns SQLite's primary result code from any driver's error. */
 export function primaryCode(error: unknown): string | undefined {
   for (const name of ["errcode", "errno"]) {
     const number = readField(error, name);
     if (number === IOERR_SHMSIZE) return "FULL";
-    if (typeof number === "number") return PRIMARY_CODES.get(number & 0xff);
+    if (typeof number !== "number") continue;
+    return PRIMARY_CODES.find(({ value }) => value === (number & 0xff))?.name;
   }
   const code = readField(error, "code");
   const [, name] = /^SQLITE_([A-Z]+)/.exec(String(code)) ?? [];
   // Some driver errors have a message, but no code.
   const message = String(readField(error, "message"));
-  return name ?? MESSAGES.find(([text]) => message.includes(text))?.[1];
+  return name ?? PRIMARY_CODES.find(({ text }) => message.includes(text))?.name;
 }
-
-const MESSAGES = [
-  ["database is locked", "BUSY"],
-  ["disk image is malformed", "CORRUPT"],
-  ["disk is full", "FULL"],
-  ["is not a database", "NOTADB"],
-  ["out of memory", "NOMEM"],
-  ["unable to open database file", "CANTOPEN"],
-] as const;
 
 const HARMLESS_CODES = ["BUSY", "LOCKED", "NOMEM", "FULL", "CANTOPEN"];
 const HARMLESS_IO_ERRORS = [

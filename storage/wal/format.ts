@@ -197,7 +197,7 @@ export function encodeHeader(
   );
   const view = viewOf(bytes);
   putPreamble(bytes, HEADER_MAGIC, FORMAT_VERSION);
-  bytes.set(storageIdBytes(identity.storageId), PREAMBLE_BYTES);
+  bytes.set(Uint8Array.fromHex(identity.storageId), PREAMBLE_BYTES);
   setU64(view, 32, place.sequence);
   setU64(view, CAPACITY_AT, place.capacity);
   view.setUint32(LENGTH_AT, deployment.length, true);
@@ -291,16 +291,6 @@ export function putPreamble(
 /** Maximum length of a header. */
 export const MAX_HEADER_BYTES: number = LENGTH_AT + FRAMING_BYTES +
   MAX_DEPLOYMENT_BYTES;
-
-/** Converts a storage id to its 16 bytes. */
-export function storageIdBytes(storageId: string): Uint8Array {
-  if (!/^[0-9a-f]{32}$/.test(storageId)) {
-    throw new RangeError(
-      `Cannot encode the identity of a log: the storage id is "${storageId}", expected 32 lower-case hexadecimal digits`,
-    );
-  }
-  return Uint8Array.fromHex(storageId);
-}
 
 /** The header of a frame. */
 export interface FrameHead {

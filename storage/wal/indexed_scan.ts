@@ -4,6 +4,7 @@
  *
  * @module
  */
+import type { StorageRepair } from "../../src/contracts/storage.ts";
 import { corruption, errorCode } from "../common/errors.ts";
 import { readFully } from "../node/file_system.ts";
 import {
@@ -27,17 +28,11 @@ import { indexPath } from "./segment.ts";
 const MAX_SIZE_RATIO = 2;
 const SPARE_BYTES = 4 << 10;
 
-/** The result of reading an index file. */
-export type IndexedScan =
-  | { readonly type: "taken"; readonly scan: SegmentScan }
-  /** There is no index file that matches. */
-  | { readonly type: "absent" }
-  | { readonly type: "damaged"; readonly path: string; bytes: number };
-
 /**
  * Applies the records of a segment to `groups`, as listed in its index file. If
- * the index file is damaged or does not match, `groups` stays unchanged and the
- * caller must scan the segment.
+ * the index file is damaged or does not match, this function changes no group and
+ * returns `undefined`, so the caller must scan the segment. A damaged file is added
+ * to `repairs`.
  *
  * @throws {RaftError} `corrupt` if the records contradict earlier records.
  */
@@ -45,13 +40,16 @@ export async function scanIndexed(
   target: ScanTarget,
   before: FrameChain | undefined,
   groups: GroupTable,
-): Promise<IndexedScan> {
+  repairs: StorageRepair[],
+): Promise<SegmentScan | undefined> {
   const path = indexPath(target.path);
   const { index, bytes } = await readIndex(target, path);
-  if (index.type === "damaged") return { type: "damaged", path, bytes };
+  if (index.type === "damaged") {
+    repairs.push({ type: "damagedIndex", file: path, offset: 0, bytes });
+  }
   const matchesSegment = index.type === "valid" &&
     continues(index, before, target) && await isSealedBy(index, target);
-  if (!matchesSegment) return { type: "absent" };
+  if (!matchesSegment) return undefined;
   const { sequence } = target;
   const isStart = before === undefined;
   try {
@@ -63,7 +61,7 @@ export async function scanIndexed(
   const chain = { ...index.after, type: FRAME.sealed };
   const { base, end } = index;
   const last = sealOffset(index);
-  return { type: "taken", scan: { chain, base, last, end, isSealed: true } };
+  return { chain, base, last, end, isSealed: true };
 }
 
 async function readIndex(

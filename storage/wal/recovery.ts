@@ -22,7 +22,7 @@ import {
   type LogIdentity,
 } from "./format.ts";
 import { GroupTable } from "./groups.ts";
-import { IndexCollection, type PendingIndex } from "./index_collection.ts";
+import { addPendingIndex, type PendingIndex } from "./pending_indexes.ts";
 import { scanIndexed } from "./indexed_scan.ts";
 import { GONE } from "./live_bytes.ts";
 import {
@@ -81,7 +81,10 @@ interface ByteRange {
 /** Where the frames of the log end. */
 interface LogEnd {
   readonly groups: GroupTable;
-  readonly indexes: IndexCollection;
+  /** The index files to write. */
+  readonly pending: readonly PendingIndex[];
+  /** The damaged index files. */
+  readonly repairs: readonly StorageRepair[];
   readonly sealed: readonly SealedSegment[];
   readonly at: ScanTarget;
   readonly scan: SegmentScan;
@@ -92,10 +95,6 @@ interface LogEnd {
   readonly last: ByteRange;
   /** Numbers of the segments after the end of the log. */
   readonly behind: readonly number[];
-  /** The preallocated segment, if any. */
-  readonly spare: ScanTarget | undefined;
-  /** End of the torn write if there is one, otherwise of the last frame. */
-  readonly dirtyEnd: number;
 }
 
 /**
@@ -111,27 +110,6 @@ export async function recoverLog(
   accept: (groups: GroupTable) => Promise<void>,
 ): Promise<RecoveredLog> {
   const files: ScanTarget[] = [];
-  try {
-    return await recoverFiles(place, files, accept);
-  } catch (error) {
-    for (const { file } of files) place.fileSystem.close(file);
-    throw error;
-  }
-}
-
-/**
- * Reads all segments without changing them. Adds the files that stay open to
- * `files`; the caller must close them, even after an error.
- *
- * @throws {RaftError} Like `recoverLog`, except that missing entries of deleted
- * segments cause no error.
- */
-async function findEnd(
-  place: LogPlace,
-  files: ScanTarget[],
-): Promise<LogEnd> {
-  const sequences = listSegments(place.fileSystem, place.directory);
-  const groups = new GroupTable();
   const open = async (sequence: number): Promise<ScanTarget> => {
     // Close segments once they are read, to stay below the open file limit.
     for (const { file } of files.splice(0, files.length - 1)) {
@@ -141,21 +119,28 @@ async function findEnd(
     files.push(target);
     return target;
   };
-  const end = await scanAll(place, sequences, groups, open);
-  const next = end.behind[0];
-  const spare = next === undefined ? undefined : await open(next);
-  const dirtyEnd = await checkBytesAfterEnd(end, spare);
-  return { ...end, groups, spare, dirtyEnd };
+  let log: RecoveredLog | undefined;
+  try {
+    log = await recoverFiles(place, open, accept);
+    return log;
+  } finally {
+    for (const { file } of files) {
+      const isKept = file === log?.active.file || file === log?.spare?.file;
+      if (!isKept) place.fileSystem.close(file);
+    }
+  }
 }
 
 async function recoverFiles(
   place: LogPlace,
-  files: ScanTarget[],
+  open: (sequence: number) => Promise<ScanTarget>,
   accept: (groups: GroupTable) => Promise<void>,
 ): Promise<RecoveredLog> {
   const shutdownMarker = await readShutdownMarker(place);
-  const end = await findEnd(place, files);
-  const { groups, spare } = end;
+  const end = await findEnd(place, open);
+  const { groups, behind: [next] } = end;
+  const spare = next === undefined ? undefined : await open(next);
+  const dirtyEnd = await checkBytesAfterEnd(end, spare);
   requireEntries(place, groups);
   const active = toSegment(end.at, end.scan);
   requireEnd(
@@ -164,18 +149,13 @@ async function recoverFiles(
     active.path,
   );
   await accept(groups);
-  const repairs: StorageRepair[] = [...end.indexes.repairs];
   // All checks have passed. Recovery changes files only from here on.
-  await repairTail(end, repairs);
+  const repairs = [...end.repairs, ...await repairTail(end, dirtyEnd)];
   // A killed process may have left data that was never flushed (H45, H51).
   await rewrite(place, end.last);
   await place.fileSystem.sync(end.at.file);
   await removeStrayIndexes(place, end.sealed);
   await place.fileSystem.syncDirectory(place.directory);
-  for (const { file } of files) {
-    const isKept = file === end.at.file || file === spare?.file;
-    if (!isKept) place.fileSystem.close(file);
-  }
   return {
     groups,
     sealed: end.sealed,
@@ -184,26 +164,25 @@ async function recoverFiles(
     chain: end.scan.chain,
     repairs,
     shutdownMarker,
-    pendingIndexes: end.indexes.pending,
+    pendingIndexes: end.pending,
   };
 }
 
-/** The result of scanning all segments. */
-type Scanned = Omit<LogEnd, "groups" | "spare" | "dirtyEnd">;
-
-async function scanAll(
+/** Reads all segments without changing them. */
+async function findEnd(
   place: LogPlace,
-  sequences: readonly number[],
-  groups: GroupTable,
   open: (sequence: number) => Promise<ScanTarget>,
-): Promise<Scanned> {
+): Promise<LogEnd> {
+  const sequences = listSegments(place.fileSystem, place.directory);
+  const groups = new GroupTable();
   const oldest = sequences[0] ?? 1;
   // If segment 1 is gone, the oldest segment's checkpoint stands in for the
   // deleted ones.
   let chain = oldest === 1 ? CHAIN_START : undefined;
   let last: ByteRange = { path: "", from: 0, to: 0 };
   const sealed: SealedSegment[] = [];
-  const indexes = new IndexCollection();
+  const pending: PendingIndex[] = [];
+  const repairs: StorageRepair[] = [];
   for (let i = 0;; i++) {
     const sequence = sequences[i];
     if (sequence !== oldest + i) {
@@ -211,30 +190,18 @@ async function scanAll(
       throw corruption({ file, offset: 0 }, "the segment is missing");
     }
     const at = await open(sequence);
-    const scan = await scanWithOrWithoutIndex(at, chain, groups, indexes);
+    const scan = await scanIndexed(at, chain, groups, repairs) ??
+      await scanSegment(at, chain, groups);
+    addPendingIndex(pending, at, scan);
     const { base, end } = scan;
     if (scan.last < end) last = { path: at.path, from: scan.last, to: end };
     if (!scan.isSealed) {
       const behind = sequences.slice(i + 1);
-      return { indexes, sealed, at, scan, last, behind };
+      return { groups, pending, repairs, sealed, at, scan, last, behind };
     }
     sealed.push({ sequence, hasCheckpoint: base > at.headerBytes, base, end });
     chain = scan.chain;
   }
-}
-
-async function scanWithOrWithoutIndex(
-  target: ScanTarget,
-  chain: FrameChain | undefined,
-  groups: GroupTable,
-  indexes: IndexCollection,
-): Promise<SegmentScan> {
-  const found = await scanIndexed(target, chain, groups);
-  if (found.type === "taken") return found.scan;
-  if (found.type === "damaged") indexes.noteDamage(found.path, found.bytes);
-  const scan = await scanSegment(target, chain, groups);
-  indexes.add(target, scan);
-  return scan;
 }
 
 /**
@@ -331,7 +298,7 @@ function requireFullSize(path: string, size: number, header: Header): void {
  * @throws {RaftError} `corrupt` if valid frames follow.
  */
 async function checkBytesAfterEnd(
-  end: Scanned,
+  end: LogEnd,
   spare: ScanTarget | undefined,
 ): Promise<number> {
   const from = end.scan.end;
@@ -387,20 +354,20 @@ async function rewrite(place: LogPlace, frame: ByteRange): Promise<void> {
 
 /** Zeroes a torn write, so that no part of it can reappear (H47). */
 async function repairTail(
-  { at: target, dirtyEnd, scan }: LogEnd,
-  repairs: StorageRepair[],
-): Promise<void> {
+  { at: target, scan }: LogEnd,
+  dirtyEnd: number,
+): Promise<StorageRepair[]> {
   const from = scan.end;
-  if (dirtyEnd <= from) return;
+  if (dirtyEnd <= from) return [];
   const { fileSystem, file, path } = target;
   await fillWithZeros(fileSystem, file, from, dirtyEnd);
   await fileSystem.sync(file);
-  repairs.push({
+  return [{
     type: "tornTail",
     file: path,
     offset: from,
     bytes: dirtyEnd - from,
-  });
+  }];
 }
 
 /** Without a scan, the segment is empty. */

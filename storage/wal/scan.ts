@@ -280,7 +280,7 @@ export async function findRemains(
     if (!isZero(chunk)) {
       const frameAt = findFrameHead(chunk, at, { seed: target.seed, from });
       if (frameAt !== undefined) return { frameAt, dirtyEnd };
-      dirtyEnd = at + lastNonZero(chunk) + 1;
+      dirtyEnd = at + chunk.findLastIndex((byte) => byte !== 0) + 1;
     }
     if (at + length >= to) break;
     // Overlap the chunks, because a frame header can span two.
@@ -307,10 +307,4 @@ function findFrameHead(
     at = chunk.indexOf(FRAME_MAGIC, at + 1);
   }
   return undefined;
-}
-
-function lastNonZero(chunk: Uint8Array): number {
-  let at = chunk.length - 1;
-  while (at >= 0 && chunk[at] === 0) at--;
-  return at;
 }

@@ -7,7 +7,7 @@
 import { removeIfExists, writeDurably } from "./durable_file.ts";
 import { isShortage } from "../common/errors.ts";
 import type { FrameChain } from "./format.ts";
-import type { PendingIndex } from "./index_collection.ts";
+import type { PendingIndex } from "./pending_indexes.ts";
 import type { LogObserver, WrittenFrame } from "./log_tail.ts";
 import { SegmentIndexBuilder } from "./segment_index.ts";
 import {

@@ -23,14 +23,9 @@ import { join } from "node:path";
 import { crc32Range } from "../../src/codec/checksum.ts";
 import { readIfExists, removeDurably, writeDurably } from "./durable_file.ts";
 import { corruption, unsupported } from "../common/errors.ts";
-import {
-  decodePreamble,
-  type FrameChain,
-  type LogIdentity,
-  putPreamble,
-  storageIdBytes,
-} from "./format.ts";
-import { getU64, setU64, startsWith, viewOf } from "../../src/util/bytes.ts";
+import { decodePreamble, type FrameChain, putPreamble } from "./format.ts";
+import { getU64, setU64, viewOf } from "../../src/util/bytes.ts";
+import { isSame } from "../../src/util/is_same.ts";
 import type { LogPlace, Segment } from "./segment.ts";
 
 const MAGIC: Uint8Array = new TextEncoder().encode("BALSAEND");
@@ -70,30 +65,21 @@ export function toShutdownMarker(
   };
 }
 
-function encodeShutdownMarker(
-  identity: LogIdentity,
+/** Durably writes the clean-shutdown marker. */
+export async function writeShutdownMarker(
+  { directory, fileSystem, identity }: LogPlace,
   marker: ShutdownMarker,
-): Uint8Array {
+): Promise<void> {
   const bytes = new Uint8Array(MARKER_BYTES);
   const view = viewOf(bytes);
   putPreamble(bytes, MAGIC, VERSION);
-  bytes.set(storageIdBytes(identity.storageId), 16);
+  bytes.set(Uint8Array.fromHex(identity.storageId), 16);
   setU64(view, 32, marker.segment);
   setU64(view, 40, marker.offset);
   setU64(view, 48, marker.sequence);
   view.setUint32(56, marker.checksum, true);
   view.setUint32(60, crc32Range(bytes, 0, 60), true);
-  return bytes;
-}
-
-/** Durably writes the clean-shutdown marker. */
-export async function writeShutdownMarker(
-  place: LogPlace,
-  marker: ShutdownMarker,
-): Promise<void> {
-  const path = shutdownMarkerPath(place.directory);
-  const bytes = encodeShutdownMarker(place.identity, marker);
-  await writeDurably(place.fileSystem, path, bytes);
+  await writeDurably(fileSystem, shutdownMarkerPath(directory), bytes);
 }
 
 /** Durably removes the clean-shutdown marker. */
@@ -123,8 +109,7 @@ export async function readShutdownMarker(
   const isIntact = version !== undefined && bytes.length === MARKER_BYTES &&
     view.getUint32(60, true) === crc32Range(bytes, 0, 60);
   if (!isIntact) throw corruption(at, "the clean-shutdown marker is damaged");
-  const own = storageIdBytes(place.identity.storageId);
-  if (!startsWith(bytes.subarray(16), own)) {
+  if (bytes.subarray(16, 32).toHex() !== place.identity.storageId) {
     throw corruption(at, "the clean-shutdown marker belongs to another log");
   }
   return {
@@ -146,9 +131,7 @@ export function requireEnd(
   path: string,
 ): void {
   if (marker === undefined) return;
-  const endsAtMarker = marker.segment === found.segment &&
-    marker.offset === found.offset && marker.sequence === found.sequence &&
-    marker.checksum === found.checksum;
+  const endsAtMarker = isSame(marker, found);
   if (endsAtMarker) return;
   throw corruption(
     { file: path, offset: found.offset },

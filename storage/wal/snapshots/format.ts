@@ -50,6 +50,7 @@
 import { decodeCbor, encodeCbor } from "../../../src/codec/cbor.ts";
 import { crc32Range } from "../../../src/codec/checksum.ts";
 import type { GroupId, SnapshotMeta } from "../../../src/core/types.ts";
+import { unsupported } from "../../common/errors.ts";
 import {
   snapshotFromArray,
   snapshotToArray,
@@ -63,7 +64,7 @@ import {
 import { getU64, setU64, viewOf } from "../../../src/util/bytes.ts";
 
 /** The only format version that this release writes and reads. */
-export const SNAPSHOT_VERSION = 1;
+const SNAPSHOT_VERSION = 1;
 /** Maximum data in one chunk. */
 export const CHUNK_BYTES: number = 256 << 10;
 /** Length of a chunk's header. */
@@ -99,22 +100,27 @@ export function encodeSnapshotHeader(header: SnapshotHeader): Uint8Array {
   return bytes;
 }
 
-/** The result of reading the start of a header. */
-export type HeadReading =
-  | { readonly type: "valid"; readonly headerBytes: number }
-  /** The file has another format version. */
-  | { readonly type: "unknownVersion"; readonly version: number }
-  | { readonly type: "damaged" };
-
-/** Reads the length of the header from its first `HEADER_FIXED_BYTES` bytes. */
-export function readSnapshotHead(bytes: Uint8Array): HeadReading {
+/**
+ * Reads the length of the header from its first `HEADER_FIXED_BYTES` bytes.
+ * Returns `undefined` if they are damaged.
+ *
+ * @throws {RaftError} `unsupportedFormat` if the file has another version.
+ */
+export function readHeaderLength(
+  bytes: Uint8Array,
+  file: string,
+): number | undefined {
   const version = decodePreamble(bytes, MAGIC);
-  if (version === undefined) return { type: "damaged" };
-  if (version !== SNAPSHOT_VERSION) return { type: "unknownVersion", version };
-  if (bytes.length < HEADER_FIXED_BYTES) return { type: "damaged" };
+  if (version === undefined) return undefined;
+  if (version !== SNAPSHOT_VERSION) {
+    throw unsupported(
+      { file, offset: 0 },
+      `its format version is ${version}, expected ${SNAPSHOT_VERSION}`,
+    );
+  }
+  if (bytes.length < HEADER_FIXED_BYTES) return undefined;
   const length = viewOf(bytes).getUint32(40, true);
-  if (length > MAX_META_BYTES) return { type: "damaged" };
-  return { type: "valid", headerBytes: HEADER_FIXED_BYTES + length + 4 };
+  return length > MAX_META_BYTES ? undefined : HEADER_FIXED_BYTES + length + 4;
 }
 
 /** Decodes a header. Throws if it is damaged. */

@@ -7,6 +7,7 @@ import { join } from "node:path";
 import { sha256 } from "../../../src/codec/checksum.ts";
 import type { EntryId } from "../../../src/core/types.ts";
 import { addCount } from "../../../src/util/maps.ts";
+import { noop, Tasks } from "../../../src/util/tasks.ts";
 import { errorCode } from "../../common/errors.ts";
 import type { WalFileSystem } from "../../node/file_system.ts";
 import { removeIfExists } from "../durable_file.ts";
@@ -50,8 +51,8 @@ export class GroupFolder {
   readonly #readers = new Map<string, number>();
   /** Paths to remove when their last reader is released. */
   readonly #pendingRemoval = new Set<string>();
-  /** Removals in progress. They never reject. */
-  readonly #removals = new Set<Promise<void>>();
+  /** Removals in progress. */
+  readonly #removals = new Tasks(noop);
   /** Files that were discarded but could not be removed. */
   readonly #tainted = new Set<string>();
   #isClosed = false;
@@ -147,7 +148,7 @@ export class GroupFolder {
   /** Stops all removals. Resolves when none is in progress. */
   async close(): Promise<void> {
     this.#isClosed = true;
-    await Promise.all(this.#removals);
+    await this.#removals.idle();
   }
 
   /**
@@ -189,7 +190,7 @@ export class GroupFolder {
   async destroy(): Promise<void> {
     this.#files = [];
     this.#pendingRemoval.clear();
-    await Promise.all(this.#removals);
+    await this.#removals.idle();
     for (const name of this.#list()) {
       await this.#fileSystem.unlinkLater(join(this.path, name));
     }
@@ -223,11 +224,8 @@ export class GroupFolder {
 
   /** Removes a file in the background. Never rejects. */
   #removeLater(gone: string): Promise<void> {
-    const over = () => {
-      this.#removals.delete(removal);
-    };
-    const removal = this.#fileSystem.unlinkLater(gone).then(over, over);
-    this.#removals.add(removal);
+    const removal = this.#fileSystem.unlinkLater(gone).catch(noop);
+    this.#removals.start(removal);
     return removal;
   }
 }

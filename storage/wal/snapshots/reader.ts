@@ -23,8 +23,11 @@ import {
  * chunk again, because a disk can fail after the write (H60).
  */
 export class SnapshotFileReader implements SnapshotReader {
+  readonly meta: SnapshotMeta;
+  readonly bytes: number;
+  readonly token: string;
   readonly #fileSystem: WalFileSystem;
-  readonly #source: WholeSnapshotFile;
+  readonly #path: string;
   #onRelease: (() => void) | undefined;
 
   /** Opens no file yet. `onRelease` is called at most once. */
@@ -34,29 +37,18 @@ export class SnapshotFileReader implements SnapshotReader {
     onRelease: () => void,
   ) {
     this.#fileSystem = fileSystem;
-    this.#source = source;
+    this.#path = source.path;
+    this.meta = structuredClone(source.meta);
+    this.bytes = source.bytes;
+    this.token = source.token;
     this.#onRelease = onRelease;
-  }
-
-  get meta(): SnapshotMeta {
-    return structuredClone(this.#source.meta);
-  }
-
-  /** Length of the data in bytes. */
-  get bytes(): number {
-    return this.#source.bytes;
-  }
-
-  /** Uniquely identifies the data. */
-  get token(): string {
-    return this.#source.token;
   }
 
   /** See {@linkcode SnapshotReader.chunks}. */
   async *chunks(
     fromOffset = 0,
   ): AsyncGenerator<Uint8Array, void, undefined> {
-    const { path } = this.#source;
+    const path = this.#path;
     const fileSystem = this.#fileSystem;
     const file = this.#open();
     try {
@@ -76,7 +68,7 @@ export class SnapshotFileReader implements SnapshotReader {
   }
 
   #open(): number {
-    const { path } = this.#source;
+    const path = this.#path;
     try {
       return this.#fileSystem.open(path, "read");
     } catch (error) {
@@ -98,7 +90,7 @@ export class SnapshotFileReader implements SnapshotReader {
     const footer = await readFooter(open, start);
     // Another snapshot may have replaced the file meanwhile.
     const found = wholeFile(path, header, footer);
-    if (found.token !== this.#source.token) throw gone(path);
+    if (found.token !== this.token) throw gone(path);
     const reader = new ChunkReader(fileSystem, file, start);
     await reader.skip(fromOffset);
     const isFromStart = reader.offset === 0;

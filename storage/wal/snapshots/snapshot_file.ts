@@ -12,12 +12,7 @@ import type {
   Term,
 } from "../../../src/core/types.ts";
 import { isRaftError, type RaftError } from "../../../src/contracts/errors.ts";
-import {
-  corruption,
-  errorCode,
-  failed,
-  unsupported,
-} from "../../common/errors.ts";
+import { corruption, errorCode, failed } from "../../common/errors.ts";
 import {
   type FileHandle,
   readFully,
@@ -31,8 +26,7 @@ import {
   decodeSnapshotHeader,
   FOOTER_BYTES,
   HEADER_FIXED_BYTES,
-  readSnapshotHead,
-  SNAPSHOT_VERSION,
+  readHeaderLength,
   type SnapshotFooter,
   type SnapshotHeader,
 } from "./format.ts";
@@ -160,18 +154,14 @@ export async function readHeader(
   const at = { file: path, offset: 0 };
   const size = fileSystem.size(file);
   const head = new Uint8Array(Math.min(HEADER_FIXED_BYTES, size));
-  const reading = readSnapshotHead(await readFully(fileSystem, file, head, 0));
-  if (reading.type === "unknownVersion") {
-    throw unsupported(
-      at,
-      `its format version is ${reading.version}, expected ${SNAPSHOT_VERSION}`,
-    );
-  }
-  const isTooShort = reading.type === "valid" && reading.headerBytes > size;
-  if (reading.type === "damaged" || isTooShort) {
+  const length = readHeaderLength(
+    await readFully(fileSystem, file, head, 0),
+    path,
+  );
+  if (length === undefined || length > size) {
     throw corruption(at, "its header is damaged");
   }
-  const bytes = new Uint8Array(reading.headerBytes);
+  const bytes = new Uint8Array(length);
   const filled = await readFully(fileSystem, file, bytes, 0);
   const start = { seed: headerSeed(bytes), position: bytes.length };
   try {

@@ -92,10 +92,14 @@ export class TemporaryFile {
     const { fileSystem, header, path } = place;
     const file = fileSystem.open(path, "update");
     try {
-      if (await hasHeader(fileSystem, file, header)) {
-        const at = await measure(place, file);
-        fileSystem.truncate(file, at.position);
-        return new TemporaryFile(place, file, at);
+      const found = new Uint8Array(header.length);
+      if (isSameBytes(await readFully(fileSystem, file, found, 0), header)) {
+        const start = { position: header.length, seed: headerSeed(header) };
+        const reader = new ChunkReader(fileSystem, file, start);
+        await reader.verifyChunks();
+        const { checksum, offset, position } = reader;
+        fileSystem.truncate(file, position);
+        return new TemporaryFile(place, file, { position, offset, checksum });
       }
     } catch (error) {
       fileSystem.close(file);
@@ -165,25 +169,4 @@ export class TemporaryFile {
       // The file handle is released even after an error.
     }
   }
-}
-
-async function hasHeader(
-  fileSystem: WalFileSystem,
-  file: FileHandle,
-  header: Uint8Array,
-): Promise<boolean> {
-  const start = new Uint8Array(header.length);
-  return isSameBytes(await readFully(fileSystem, file, start, 0), header);
-}
-
-/** Finds the end of the last valid chunk. */
-async function measure(
-  { fileSystem, header }: TemporaryPlace,
-  file: FileHandle,
-): Promise<WritePosition> {
-  const start = { position: header.length, seed: headerSeed(header) };
-  const reader = new ChunkReader(fileSystem, file, start);
-  await reader.verifyChunks();
-  const { checksum, offset, position } = reader;
-  return { position, offset, checksum };
 }
