@@ -107,6 +107,22 @@ export class SnapshotFrameReader {
     return content;
   }
 
+  /**
+   * Returns the next `length` bytes in a new buffer, for data outside the frames.
+   * Returns fewer bytes if the stream ends first.
+   */
+  async read(length: number): Promise<Uint8Array> {
+    const taken = new Uint8Array(length);
+    let filled = 0;
+    while (filled < length && (this.#unread.length > 0 || await this.#pull())) {
+      const part = this.#unread.subarray(0, length - filled);
+      taken.set(part, filled);
+      filled += part.length;
+      this.#unread = this.#unread.subarray(part.length);
+    }
+    return taken.subarray(0, filled);
+  }
+
   /** Yields all bytes after the frames that were read. */
   async *rest(): AsyncGenerator<Uint8Array, void, undefined> {
     while (this.#unread.length > 0 || await this.#pull()) {
@@ -135,21 +151,12 @@ export class SnapshotFrameReader {
 
   /** Returns exactly `length` bytes in a new buffer. */
   async #take(length: number): Promise<Uint8Array> {
-    const taken = new Uint8Array(length);
-    let filled = 0;
-    while (filled < length) {
-      if (this.#unread.length === 0 && !await this.#pull()) {
-        throw corruptFrame(
-          this.#ordinal,
-          `the stream ends after ${filled} of ${length} bytes`,
-        );
-      }
-      const part = this.#unread.subarray(0, length - filled);
-      taken.set(part, filled);
-      filled += part.length;
-      this.#unread = this.#unread.subarray(part.length);
-    }
-    return taken;
+    const taken = await this.read(length);
+    if (taken.length === length) return taken;
+    throw corruptFrame(
+      this.#ordinal,
+      `the stream ends after ${taken.length} of ${length} bytes`,
+    );
   }
 
   /** Waits for a non-empty chunk. Returns `false` at the end. */

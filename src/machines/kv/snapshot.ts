@@ -18,6 +18,7 @@
  * @module
  */
 import * as z from "zod/mini";
+import { newerFormat } from "../../codec/minor_release.ts";
 import { compile, safeParseWith } from "../../codec/parse.ts";
 import { CborWriter } from "../../codec/cbor_writer.ts";
 import { id, natural as count } from "../../codec/schema.ts";
@@ -60,6 +61,8 @@ const LAST_KIND = Math.max(...Object.values(KIND));
 
 /** Approximate number of bytes that a row takes besides its key and value. */
 const ROW_OVERHEAD_BYTES = 32;
+
+const ACTION = "Cannot restore a key-value store";
 
 const rows = z.array(z.unknown());
 const key = z.string().check(z.refine(isSortKey));
@@ -333,7 +336,7 @@ function parseHeader(content: readonly unknown[]): z.infer<typeof header> {
   if (content[1] !== VERSION) {
     throw new RaftError(
       "unsupportedFormat",
-      `Cannot restore a key-value store: the snapshot's format has version ` +
+      `${ACTION}: the snapshot's format has version ` +
         `${content[1]}, expected ${VERSION}`,
     );
   }
@@ -343,11 +346,7 @@ function parseHeader(content: readonly unknown[]): z.infer<typeof header> {
 function parseBody(content: readonly unknown[]): z.infer<typeof bodyFrame> {
   const [kind] = content;
   if (Number.isSafeInteger(kind) && Number(kind) > LAST_KIND) {
-    throw new RaftError(
-      "unsupportedFormat",
-      `Cannot restore a key-value store: a later version of Balsa wrote it ` +
-        `(it has a frame of type ${kind})`,
-    );
+    throw newerFormat(ACTION, `it has a frame of type ${kind}`);
   }
   return parse(bodyFrame, content);
 }
@@ -374,6 +373,5 @@ function parse<T>(schema: z.ZodMiniType<T>, content: unknown): T {
 }
 
 function corrupt(what: string, cause?: unknown): RaftError {
-  const message = `Cannot restore a key-value store: ${what}`;
-  return new RaftError("corrupt", message, { cause });
+  return new RaftError("corrupt", `${ACTION}: ${what}`, { cause });
 }
