@@ -5,7 +5,7 @@
  *
  * @module
  */
-import { type Context, Hono, type Next } from "hono";
+import { Hono } from "hono";
 import type { ByteChannel } from "../link/channel.ts";
 import type { HttpSender } from "./sender.ts";
 import { StreamChannel } from "./stream_channel.ts";
@@ -28,8 +28,12 @@ export interface RouteEnv {
 export function createApp(options: RouteOptions): Hono<RouteEnv> {
   const { accept, path } = options;
   const app = new Hono<RouteEnv>();
-  app.post(path, refuseWebPages);
-  app.post(path, ({ env: { sender }, req: { raw: { body } } }) => {
+  app.post(path, ({ env: { sender }, req: { raw: { body, headers } } }) => {
+    // A web page could send valid frames to any address that its browser can reach.
+    // Browsers send an `Origin` header with such requests, and hosts never do.
+    if (headers.has("origin")) {
+      return problem(403, "Cannot connect: web pages may not connect");
+    }
     if (body === null) {
       return problem(400, "Cannot connect: the request has no body");
     }
@@ -49,18 +53,6 @@ export function createApp(options: RouteOptions): Hono<RouteEnv> {
   );
   app.notFound(() => problem(404, "Cannot find the route"));
   return app;
-}
-
-/**
- * A web page could send valid frames to any address that its browser can reach.
- * Browsers send an `Origin` header with such requests, and hosts never do.
- */
-async function refuseWebPages(
-  { req }: Context<RouteEnv>,
-  next: Next,
-): Promise<Response | void> {
-  if (req.header("origin") === undefined) return await next();
-  return problem(403, "Cannot connect: web pages may not connect");
 }
 
 function problem(

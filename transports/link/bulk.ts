@@ -91,20 +91,13 @@ async function open(
     return await openChannel(dialler, address, { purpose: "snapshot", signal });
   } catch (error) {
     if (signal.aborted) throw signal.reason;
-    if (!(error instanceof HandshakeError)) {
-      throw failed(address, messageOf(error), error);
-    }
-    throw new RaftError(
-      "handshakeRefused",
-      `Cannot send a snapshot to ${address}: ${error.message}`,
-      { cause: error },
-    );
+    throw failed(address, messageOf(error), error);
   }
 }
 
 function failed(address: string, what: string, cause?: unknown): RaftError {
   return new RaftError(
-    "unreachable",
+    cause instanceof HandshakeError ? "handshakeRefused" : "unreachable",
     `Cannot send a snapshot to ${address}: ${what}`,
     { cause },
   );
@@ -185,20 +178,26 @@ export async function receiveSnapshot(
   sender: Pick<Hello, "address" | "storageId">,
 ): Promise<void> {
   const watchdog = new Watchdog(channel, config);
-  const writer = new FrameWriter(channel);
+  // A channel supports only one write at a time.
+  const enqueue = serialQueue();
+  let pendingWrites = 0;
+  const send = (frame: Uint8Array) => {
+    pendingWrites++;
+    return enqueue(() => channel.write(frame)).finally(() => pendingWrites--);
+  };
   const pulse = new Ticker({
     clock: config.clock,
     tickMs: config.keepaliveMs,
     onTick: () => {
-      if (!writer.isBusy) writer.write(PONG).catch(() => channel.destroy());
+      if (pendingWrites === 0) send(PONG).catch(() => channel.destroy());
     },
   }).start();
   const ask = (offset: number) =>
-    writer.write(encodeControlFrame("snapshotWanted", { offset }));
+    send(encodeControlFrame("snapshotWanted", { offset }));
   try {
     const problem = await take({ handler, reader, watchdog, ask }, sender);
     pulse.stop();
-    await writer.write(
+    await send(
       encodeControlFrame("snapshotAck", {
         isAccepted: problem === "",
         reason: toUtf8Text(problem, 500),
@@ -208,41 +207,7 @@ export async function receiveSnapshot(
   } finally {
     pulse.stop();
     watchdog.stop();
-    await writer.drained();
-  }
-}
-
-/**
- * Writes frames in sequence, because a channel supports only one write at a
- * time.
- */
-class FrameWriter {
-  readonly #channel: ByteChannel;
-  readonly #enqueue = serialQueue();
-  #waiting = 0;
-
-  constructor(channel: ByteChannel) {
-    this.#channel = channel;
-  }
-
-  /** True while a frame is being written. */
-  get isBusy(): boolean {
-    return this.#waiting > 0;
-  }
-
-  /** Resolves when the frame is written. Rejects if the channel fails. */
-  async write(frame: Uint8Array): Promise<void> {
-    this.#waiting++;
-    try {
-      await this.#enqueue(() => this.#channel.write(frame));
-    } finally {
-      this.#waiting--;
-    }
-  }
-
-  /** Resolves when all frames so far are written or have failed. */
-  drained(): Promise<void> {
-    return this.#enqueue(noop);
+    await enqueue(noop);
   }
 }
 

@@ -58,7 +58,8 @@ const PROBE_MS = 2_000;
 interface Started {
   readonly context: LinkContext;
   readonly inbound: Inbound;
-  readonly listening: Listening;
+  /** Missing if the transport only dials. */
+  readonly listening?: Listening;
 }
 
 /**
@@ -324,13 +325,7 @@ export class LinkTransport implements Transport {
         this.#reviewSecrets(identity.address);
       },
     });
-    if (at === false) {
-      return {
-        context,
-        inbound,
-        listening: { close: () => Promise.resolve() },
-      };
-    }
+    if (at === false) return { context, inbound };
     try {
       const listening = await this.#listenAt(at, {
         accept: (channel) => inbound.accept(channel),
@@ -398,7 +393,7 @@ export class LinkTransport implements Transport {
     await Promise.all([context.tasks.idle(), ...this.#calls]);
     // Close the listener last, because `close` may wait until all connections
     // have ended.
-    await listening.close();
+    await listening?.close();
     await this.#sockets.credentials?.settled();
   }
 

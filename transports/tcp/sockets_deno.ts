@@ -65,23 +65,20 @@ async function resolve(host: string, signal: AbortSignal): Promise<string> {
   return first === undefined || more.length > 0 ? host : first.address;
 }
 
-function listen(
+// deno-lint-ignore require-await -- errors must become rejections
+async function listen(
   address: string,
   events: ListenEvents,
 ): Promise<Listening> {
-  // `Deno.listen` throws errors synchronously. The promise turns them into
-  // rejections.
-  return new Promise((resolve) => {
-    const { host, port } = parseAddress(address);
-    const listener = Deno.listen({ hostname: host, port });
-    const accepting = acceptAll(listener, events);
-    resolve({
-      async close(): Promise<void> {
-        closeQuietly(listener);
-        await accepting;
-      },
-    });
-  });
+  const { host, port } = parseAddress(address);
+  const listener = Deno.listen({ hostname: host, port });
+  const accepting = acceptAll(listener, events);
+  return {
+    async close(): Promise<void> {
+      closeQuietly(listener);
+      await accepting;
+    },
+  };
 }
 
 async function acceptAll(
