@@ -86,24 +86,9 @@ const OPTIONS = z.strictObject(
  * `shutDownOnSignal` exits regardless.
  *
  * See `docs/guides/transports.md`, `honoHandler` for Hono, and `bunHandler` for
- * `Bun.serve`.
- *
- * @example Accept other members with `Deno.serve`
- * ```ts
- * import { WebSocketTransport } from "@balsa/raft/transports/websocket";
- *
- * const transport = new WebSocketTransport({ secret: crypto.randomUUID() });
- *
- * function handle(request: Request): Response {
- *   if (!transport.isAuthorized(request.url)) {
- *     return new Response(null, { status: 403 });
- *   }
- *   const { socket, response } = Deno.upgradeWebSocket(request);
- *   transport.accept(socket);
- *   return response;
- * }
- * // Deno.serve(handle);
- * ```
+ * `Bun.serve`. With `Deno.serve`, respond with 403 unless
+ * `isAuthorized(request.url)`, and pass the socket of `Deno.upgradeWebSocket` to
+ * `accept`.
  *
  * @example Accept other members with the package `ws`
  * ```js
