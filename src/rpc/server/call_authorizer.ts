@@ -175,7 +175,8 @@ export class CallAuthorizer {
     let opened: Promise<void> | undefined;
     const check = async () => {
       const member = await routed.target.open(fields.timeoutMs);
-      if (fields.consistency !== "stale") checkStarted(member);
+      if (fields.consistency === "stale") return;
+      await checkStarted(member, fields.timeoutMs);
     };
     // All calls get the same answer. Otherwise, later ones could overtake a refused one.
     const open = () => opened ??= check();

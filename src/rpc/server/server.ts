@@ -226,7 +226,7 @@ export class RpcServer {
     try {
       const caller = await this.#authorizer.admitWatch({ request, target });
       const member = await target.open();
-      checkStarted(member);
+      await checkStarted(member);
       return this.#feeds.watch(member, request, caller, pipe);
     } catch (error) {
       if (!isRaftError(error)) throw error;

@@ -13,6 +13,8 @@ import {
 } from "../../host/access.ts";
 import type { AnyGroup } from "../../host/raft_group.ts";
 import { isInstance } from "../../util/realm.ts";
+import { noop } from "../../util/tasks.ts";
+import { within } from "../../util/timers.ts";
 import { AdmittedCalls } from "./admitted_calls.ts";
 import { asRetryable } from "./calls.ts";
 import type { FeedMember } from "./feeds.ts";
@@ -99,17 +101,23 @@ export class NamedTargets {
 }
 
 /**
- * Refuses calls while the member replays its log. That can take seconds, and
- * another member could serve them meanwhile.
+ * Refuses calls while the member replays its log and checks its release. That can
+ * take seconds, and another member could serve them meanwhile.
  */
-export function checkStarted(member: ServedMember): void {
-  const { core, group, host, lifecycle } = member;
+export async function checkStarted(
+  { core, group, host, lifecycle }: ServedMember,
+  timeoutMs: number = TIMEOUT_MS,
+): Promise<void> {
   // A hibernating member starts only when it is called, so failing over would
   // just find another member that is not ready.
   const canHibernate = host.clock.planWakeUp !== undefined;
   if (lifecycle.isReady || lifecycle.stopped !== null || canHibernate) return;
-  // No other member can serve a call before the only voter does.
+  // No other member can serve a call before the only voter does, so the call waits.
   const { voters } = core.conf;
-  if (voters.length === 1 && voters[0] === group.id) return;
+  if (voters.length === 1 && voters[0] === group.id) {
+    const waitMs = Math.min(timeoutMs, TIMEOUT_MS);
+    await within(group.ready, waitMs, { clock: host.clock }).catch(noop);
+    if (lifecycle.isReady) return;
+  }
   throw new RaftError("noLeader", "The member has not caught up yet");
 }

@@ -1,5 +1,6 @@
 import { describe } from "node:test";
 import { assert, assertEquals } from "@std/assert";
+import { MemoryStorage } from "../../../src/testing/mod.ts";
 import { SystemClock } from "../../../src/util/clock.ts";
 import { present } from "../../support/present.ts";
 import {
@@ -105,6 +106,36 @@ describe("A member that has not been ready yet", () => {
     await world.member.commands.add(5);
     await world.restart();
     assertEquals(world.members[0]?.status().ready, false);
+    assertEquals(await world.post(ADD), { status: 200, value: 6 });
+  });
+
+  test("starts a watch after its old events if it is the only voter", async (world) => {
+    await world.member.changeMembership({ demote: [2, 3] });
+    await world.member.snapshot();
+    for (let count = 0; count < 50; count++) await world.member.commands.add(1);
+    const { appliedIndex } = world.member.status();
+    await world.restart();
+    const { body } = await world.fetch(`${URLS[0]}/v1`);
+    assertEquals(world.members[0]?.status().ready, true);
+    const reader = present(body).getReader();
+    const start = new TextDecoder().decode((await reader.read()).value);
+    await reader.cancel();
+    assert(Number(/^id: \w+-(\d+)/m.exec(start)?.[1]) >= appliedIndex, start);
+  });
+
+  test("refuses a call that it has held for too long", async (world) => {
+    const storage = new MemoryStorage();
+    const alone = { members: HOSTS.slice(0, 1), storage };
+    for (const other of world.members.slice(1)) await other.stop();
+    await world.restart(alone);
+    await world.members[0]?.commands.add(5);
+    await world.members[0]?.stop();
+    const write = storage.write.bind(storage);
+    storage.write = (...args) => sleep(3_000).then(() => write(...args));
+    await world.restart(alone);
+    const { error } = await world.post({ ...ADD, timeoutMs: 500 });
+    assertEquals([error.code, error.outcome], ["noLeader", "notAppended"]);
+    storage.write = write;
     assertEquals(await world.post(ADD), { status: 200, value: 6 });
   });
 
