@@ -5,7 +5,7 @@
  * @module
  */
 import { type CallRecord, recentSlots } from "../contracts/call_stats.ts";
-import { formatLabels, type MetricsText } from "./text.ts";
+import type { Metric } from "./text.ts";
 
 type Series = [name: string, help: string, read: (one: CallRecord) => number];
 
@@ -22,13 +22,11 @@ const SERIES: readonly Series[] = [
 ];
 
 /** Leaves out the text of statements, because metrics may need no token. */
-export function writeCallSeries(text: MetricsText, all: CallRecord[]): void {
+export function listCallMetrics(all: CallRecord[]): Metric[] {
   const records = all.filter(({ kind }) => kind !== "statement");
-  for (const [metric, help, read] of SERIES) {
-    const type = metric.endsWith("_total") ? "counter" : "gauge";
-    text.begin(`balsa_raft_handler_${metric}`, type, help);
-    for (const one of records) {
-      text.sample(formatLabels({ kind: one.kind, name: one.name }), read(one));
-    }
-  }
+  return SERIES.map(([metric, help, read]) => [
+    `handler_${metric}`,
+    help,
+    records.map((one) => [{ kind: one.kind, name: one.name }, read(one)]),
+  ]);
 }

@@ -9,7 +9,7 @@ import {
 } from "../contracts/host_metrics.ts";
 import type { GroupStatus, MemberStatus } from "../contracts/status.ts";
 import type { Role } from "../core/types.ts";
-import { formatLabels, type Labels, type MetricsText } from "./text.ts";
+import { type Labels, type Metric, type Series, toSeries } from "./text.ts";
 
 export const ROLES: readonly Role[] = [
   "follower",
@@ -18,9 +18,6 @@ export const ROLES: readonly Role[] = [
   "leader",
 ];
 const STATES = ["probe", "replicate", "snapshot"] as const;
-
-/** Time series of one group. `null` leaves a series out. */
-type Series = readonly (readonly [labels: Labels, value: number | null])[];
 
 type ReadMetric = (
   status: GroupStatus,
@@ -153,24 +150,15 @@ interface ShownGroup {
   readonly status: GroupStatus;
 }
 
-/** Adds the time series of these groups to a text. */
-export function writeGroupSeries(
-  text: MetricsText,
-  shown: readonly ShownGroup[],
-): void {
-  for (const [name, help, read] of GAUGES) {
-    text.begin(`balsa_raft_${name}`, "gauge", help);
-    for (const { group, name: label, status } of shown) {
-      const found = typeof read === "string"
-        ? status[read]
-        : read(status, group);
-      const series: Series = Array.isArray(found) ? found : [[{}, found]];
-      for (const [labels, value] of series) {
-        if (value === null) continue;
-        text.sample(formatLabels({ group: label, ...labels }), value);
-      }
-    }
-  }
+/** Returns the metrics with the time series of these groups. */
+export function listGroupMetrics(shown: readonly ShownGroup[]): Metric[] {
+  return GAUGES.map(([name, help, read]) => {
+    const series = shown.flatMap(({ group, name: label, status }): Series =>
+      toSeries(typeof read === "string" ? status[read] : read(status, group))
+        .map(([labels, value]) => [{ group: label, ...labels }, value])
+    );
+    return [name, help, series];
+  });
 }
 
 function toSeconds(ms: number | null): number | null {

@@ -23,15 +23,21 @@ import {
 import type { GroupEvent, GroupStatus } from "../contracts/status.ts";
 import type { GroupId, Role } from "../core/types.ts";
 import { RecentRate } from "../util/recent_rate.ts";
-import { writeCallSeries } from "./call_series.ts";
+import { listCallMetrics } from "./call_series.ts";
 import { type Candidate, chooseNotable } from "./notable_groups.ts";
-import { formatLabels, Histogram, type Labels, MetricsText } from "./text.ts";
+import {
+  formatLabels,
+  formatMetrics,
+  Histogram,
+  type Labels,
+  type Metric,
+} from "./text.ts";
 import {
   type WriteStages,
   WriteTimer,
   type WriteTracer,
 } from "./write_timer.ts";
-import { ROLES, writeGroupSeries } from "./group_series.ts";
+import { listGroupMetrics, ROLES } from "./group_series.ts";
 
 /** Options of {@linkcode RaftMetrics}. */
 export interface RaftMetricsOptions {
@@ -107,7 +113,6 @@ type SnapshotProgress = Extract<
 interface TrackedGroup {
   readonly group: MeasuredGroup;
   role: Role;
-  hasLeader: boolean;
   /** The group's progress at the previous scrape. */
   seen?: Pick<GroupStatus, "commitIndex" | "term">;
   readonly commits: RecentRate;
@@ -162,7 +167,7 @@ export class RaftMetrics implements HostMetrics {
   readonly #diskWrites = new Histogram();
   readonly #delays = new Histogram();
   /** The values of each counter, by their formatted labels. */
-  readonly #counts = new Map<string, Map<string, number>>();
+  readonly #counts = new Map<string, Map<string, [Labels, number]>>();
   #callStats: CallStats | undefined;
   #writeCount = 0;
   /** When a write was last measured. */
@@ -190,15 +195,19 @@ export class RaftMetrics implements HostMetrics {
    * `text/plain; version=0.0.4`. You can append the text of another registry.
    */
   text(): string {
-    const text = new MetricsText();
     const now = performance.now();
     const groups = this.#listVisible().map((one) => observe(one, now));
-    this.#writeHost(text);
-    this.#writeProblems(text, groups);
-    this.#writeMemory(text);
-    writeCallSeries(text, this.#callStats?.list() ?? []);
-    writeGroupSeries(text, chooseNotable(this.#named(groups)));
-    return text.toString();
+    const [first] = this.#groups.values();
+    const host = first && findHost(first.group);
+    return formatMetrics("balsa_raft_", [
+      ...this.#listHistograms(),
+      ...this.#listCounters(),
+      ...countGroups(groups),
+      countProblems(groups, host),
+      ...listMemoryMetrics(host?.memory),
+      ...listCallMetrics(this.#callStats?.list() ?? []),
+      ...listGroupMetrics(chooseNotable(this.#named(groups))),
+    ]);
   }
 
   /**
@@ -239,7 +248,6 @@ export class RaftMetrics implements HostMetrics {
     const tracked: TrackedGroup = {
       group,
       role: "follower",
-      hasLeader: false,
       commits: new RecentRate(RANKING_MS),
       terms: new RecentRate(RANKING_MS),
     };
@@ -305,8 +313,7 @@ export class RaftMetrics implements HostMetrics {
 
   #count(name: keyof typeof COUNTERS, labels: Labels, count = 1): void {
     const values = this.#counts.getOrInsertComputed(name, () => new Map());
-    const key = formatLabels(labels);
-    values.set(key, (values.get(key) ?? 0) + count);
+    values.getOrInsert(formatLabels(labels), [labels, 0])[1] += count;
   }
 
   /** Handles the events of a group until its member stops. */
@@ -326,8 +333,7 @@ export class RaftMetrics implements HostMetrics {
         if (event.role === "candidate") this.#count("elections_total", {});
         break;
       case "leader":
-        tracked.hasLeader = event.leader !== null;
-        if (tracked.hasLeader) this.#count("leader_changes_total", {});
+        if (event.leader !== null) this.#count("leader_changes_total", {});
         break;
       case "snapshot":
         this.#count("snapshots_total", { kind: event.kind });
@@ -358,92 +364,74 @@ export class RaftMetrics implements HostMetrics {
     else transfers.set(key, { index, bytes });
   }
 
-  get #host(): MeasuredHost | undefined {
-    const [first] = this.#groups.values();
-    return first && findHost(first.group);
+  #listHistograms(): Metric[] {
+    return [
+      [
+        "write_stage_seconds",
+        "Duration of each stage of a sampled write on the leader.",
+        Object.entries(this.#stages).map(([stage, one]) => [{ stage }, one]),
+      ],
+      [
+        "disk_write_seconds",
+        "Latency of durable disk writes.",
+        this.#diskWrites,
+      ],
+      [
+        "event_loop_delay_seconds",
+        "How late the host's timer fires.",
+        this.#delays,
+      ],
+    ];
   }
 
-  #writeMemory(text: MetricsText): void {
-    const memory = this.#host?.memory;
-    // Reading the default quota can need a permission, so do it only if a state
-    // counts against the quota.
-    if (!memory?.usedBytes) return;
-    text.begin(
-      "balsa_raft_host_state_bytes",
-      "gauge",
-      "Memory used by the state of all groups on this host.",
-    );
-    text.sample("", memory.usedBytes);
-    text.begin(
-      "balsa_raft_host_state_quota_bytes",
-      "gauge",
-      "State quota shared by all groups on this host.",
-    );
-    text.sample("", memory.maxBytes);
+  #listCounters(): Metric[] {
+    return Object.entries(COUNTERS).map((
+      [name, help],
+    ) => [name, help, [...this.#counts.get(name)?.values() ?? []]]);
   }
+}
 
-  /** Writes the host-wide metrics. */
-  #writeHost(text: MetricsText): void {
-    text.begin(
-      "balsa_raft_write_stage_seconds",
-      "histogram",
-      "Duration of each stage of a sampled write on the leader.",
-    );
-    for (const [stage, histogram] of Object.entries(this.#stages)) {
-      histogram.write(text, { stage });
-    }
-    text.begin(
-      "balsa_raft_disk_write_seconds",
-      "histogram",
-      "Latency of durable disk writes.",
-    );
-    this.#diskWrites.write(text);
-    text.begin(
-      "balsa_raft_event_loop_delay_seconds",
-      "histogram",
-      "How late the host's timer fires.",
-    );
-    this.#delays.write(text);
-    for (const [name, help] of Object.entries(COUNTERS)) {
-      text.begin(`balsa_raft_${name}`, "counter", help);
-      for (const [labels, value] of this.#counts.get(name) ?? []) {
-        text.sample(labels, value);
-      }
-    }
-    const groups = this.#listVisible();
-    text.begin(
-      "balsa_raft_groups",
-      "gauge",
+function countGroups(groups: readonly ObservedGroup[]): Metric[] {
+  const byRole = Map.groupBy(groups, ({ status }) => status.role);
+  const lost = groups.filter(({ status }) => status.leader === null);
+  return [
+    [
+      "groups",
       "Number of groups, by this host's role in the group.",
-    );
-    for (const role of ROLES) {
-      const count = groups.filter((group) => group.role === role).length;
-      text.sample(formatLabels({ role }), count);
-    }
-    const lost = groups.filter(({ hasLeader }) => !hasLeader).length;
-    text.begin(
-      "balsa_raft_groups_without_leader",
-      "gauge",
-      "Groups with no known leader.",
-    );
-    text.sample("", lost);
-  }
+      ROLES.map((role) => [{ role }, byRole.get(role)?.length ?? 0]),
+    ],
+    ["groups_without_leader", "Groups with no known leader.", lost.length],
+  ];
+}
 
-  #writeProblems(text: MetricsText, groups: readonly ObservedGroup[]): void {
-    text.begin(
-      "balsa_raft_problems",
-      "gauge",
-      "Groups on this host that currently have the given problem.",
-    );
-    const ofHost = new Set(
-      this.#host?.problems.review().map(({ code }) => code),
-    );
-    const codes = groups.flatMap(({ problems }) => [
-      ...new Set([...problems.map(({ code }) => code), ...ofHost]),
-    ]);
-    for (const code of new Set(codes)) {
-      const { length } = codes.filter((other) => other === code);
-      text.sample(formatLabels({ code }), length);
-    }
-  }
+function countProblems(
+  groups: readonly ObservedGroup[],
+  host?: MeasuredHost,
+): Metric {
+  const ofHost = host?.problems.review() ?? [];
+  const codes = groups.flatMap(({ problems }) => [
+    ...new Set([...problems, ...ofHost].map(({ code }) => code)),
+  ]);
+  return [
+    "problems",
+    "Groups on this host that currently have the given problem.",
+    [...Map.groupBy(codes, String)].map((
+      [code, { length }],
+    ) => [{ code }, length]),
+  ];
+}
+
+function listMemoryMetrics(memory?: MeasuredHost["memory"]): Metric[] {
+  // Reading the default quota can need a permission, so do it only if a state
+  // counts against the quota.
+  if (!memory?.usedBytes) return [];
+  return [[
+    "host_state_bytes",
+    "Memory used by the state of all groups on this host.",
+    memory.usedBytes,
+  ], [
+    "host_state_quota_bytes",
+    "State quota shared by all groups on this host.",
+    memory.maxBytes,
+  ]];
 }

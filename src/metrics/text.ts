@@ -7,28 +7,46 @@
 /** The labels of one time series, by their names. */
 export type Labels = Readonly<Record<string, string | number>>;
 
-export class MetricsText {
-  #text = "";
-  #name = "";
+/** `null` leaves a time series out. */
+type Value = number | Histogram | null;
 
-  /** Begins a metric. Its samples follow. */
-  begin(
-    name: string,
-    type: "counter" | "gauge" | "histogram",
-    help: string,
-  ): void {
-    this.#name = name;
-    this.#text += `# HELP ${name} ${help}\n# TYPE ${name} ${type}\n`;
-  }
+/** The time series of a metric. */
+export type Series = readonly (readonly [labels: Labels, value: Value])[];
 
-  /** Adds a value of the current metric. */
-  sample(labels: string, value: number, suffix = ""): void {
-    this.#text += `${this.#name}${suffix}${labels} ${value}\n`;
-  }
+/** A metric. By Prometheus's convention, a counter's name ends with `_total`. */
+export type Metric = readonly [
+  name: string,
+  help: string,
+  values: Series | Value,
+];
 
-  toString(): string {
-    return this.#text;
+/** Treats a single value as one time series without labels. */
+export function toSeries(values: Series | Value): Series {
+  return Array.isArray(values) ? values : [[{}, values as Value]];
+}
+
+/** Formats metrics whose names all start with `prefix`. */
+export function formatMetrics(prefix: string, all: readonly Metric[]): string {
+  let text = "";
+  for (const [ending, help, values] of all) {
+    const [name, series] = [prefix + ending, toSeries(values)];
+    const type = findType(name, series);
+    text += `# HELP ${name} ${help}\n# TYPE ${name} ${type}\n`;
+    for (const [labels, value] of series) {
+      if (value instanceof Histogram) text += value.format(name, labels);
+      else if (value !== null) text += formatSample(name, labels, value);
+    }
   }
+  return text;
+}
+
+function findType(name: string, [first]: Series): string {
+  if (first?.[1] instanceof Histogram) return "histogram";
+  return name.endsWith("_total") ? "counter" : "gauge";
+}
+
+function formatSample(name: string, labels: Labels, value: number): string {
+  return `${name}${formatLabels(labels)} ${value}\n`;
 }
 
 /** Formats labels as `{name="value"}`. */
@@ -59,15 +77,14 @@ export class Histogram {
     this.#sum += seconds;
   }
 
-  /** Adds the samples to the current metric of a text. */
-  write(text: MetricsText, labels: Labels = {}): void {
+  format(name: string, labels: Labels): string {
     let total = 0;
-    for (const [bucket, bound] of BOUNDS.entries()) {
+    const buckets = BOUNDS.map((bound, bucket) => {
       total += this.#counts[bucket] ?? 0;
       const le = bound === Infinity ? "+Inf" : bound;
-      text.sample(formatLabels({ ...labels, le }), total, "_bucket");
-    }
-    text.sample(formatLabels(labels), this.#sum, "_sum");
-    text.sample(formatLabels(labels), total, "_count");
+      return formatSample(`${name}_bucket`, { ...labels, le }, total);
+    });
+    return buckets.join("") + formatSample(`${name}_sum`, labels, this.#sum) +
+      formatSample(`${name}_count`, labels, total);
   }
 }

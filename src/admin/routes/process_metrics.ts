@@ -5,7 +5,7 @@
  */
 import { readdirSync, readFileSync } from "node:fs";
 import process from "node:process";
-import { MetricsText } from "../../metrics/text.ts";
+import { formatMetrics } from "../../metrics/text.ts";
 
 const METRICS: readonly (readonly [
   name: string,
@@ -40,15 +40,17 @@ const METRICS: readonly (readonly [
 
 /** Returns the metrics in the Prometheus text format. */
 export function processMetrics(): string {
-  const text = new MetricsText();
-  for (const [name, help, read] of METRICS) {
-    const type = name.endsWith("_total") ? "counter" : "gauge";
-    text.begin(`process_${name}`, type, help);
-    try {
-      text.sample("", read());
-    } catch {
-      // The system has no such file, or Deno has no permission to read it.
-    }
+  return formatMetrics(
+    "process_",
+    METRICS.map(([name, help, read]) => [name, help, readIfAvailable(read)]),
+  );
+}
+
+function readIfAvailable(read: () => number): number | null {
+  try {
+    return read();
+  } catch {
+    // The system has no such file, or Deno has no permission to read it.
+    return null;
   }
-  return text.toString();
 }
