@@ -68,11 +68,7 @@ async function backUp(
 ): Promise<CliExitCode> {
   const { flags, io, servers } = call;
   const consistency = flags.get("consistency");
-  if (file === "-") {
-    throw usage(
-      "Cannot back up to standard output: the backup must be verified before use. Pass the path of a file",
-    );
-  }
+  refuseStandardOutput("back up", file);
   // Check the token with a small request first, because the errors of
   // `fetchBackup` name no flags, and all have the code `unreachable`.
   const check = await servers.call(`${prefix}/explain`);
@@ -95,6 +91,13 @@ async function backUp(
     `wrote and verified ${file}: ${formatBytes(bytes)} of ${source}`,
   ]);
   return EXIT.ok;
+}
+
+function refuseStandardOutput(action: string, file: string): void {
+  if (file !== "-") return;
+  throw usage(
+    `Cannot ${action} to standard output: the backup must be verified before use. Pass the path of a file`,
+  );
 }
 
 /** Omits group 1, which is the only group in most clusters. */
@@ -258,11 +261,7 @@ function* describeBackup(backup: NamedBackup): Generator<string> {
 /** `export-sqlite BACKUP FILE` */
 export async function runExportSqlite(call: Invocation): Promise<CliExitCode> {
   const { args: [backup = "", file = ""], io } = call;
-  if (file === "-") {
-    throw usage(
-      "Cannot export to standard output: the backup must be verified before use. Pass the path of a file",
-    );
-  }
+  refuseStandardOutput("export", file);
   const selector = call.flags.get("group");
   const group = selector === undefined
     ? undefined

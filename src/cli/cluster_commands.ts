@@ -452,9 +452,7 @@ export async function showEvents(call: Invocation): Promise<CliExitCode> {
     for (const event of eventsSchema.parse(JSON.parse(data)).reverse()) {
       // The Swedish locale formats times as 2026-12-31 23:59:59.
       const time = new Date(event.at).toLocaleString("sv");
-      call.io.out(
-        call.form === "json" ? JSON.stringify(event) : `${time}  ${event.text}`,
-      );
+      call.print(event, [`${time}  ${event.text}`]);
     }
     return EXIT.ok;
   }

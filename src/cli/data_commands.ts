@@ -129,9 +129,11 @@ export async function runCall(call: Invocation): Promise<CliExitCode> {
     throw error;
   });
   const { result } = body;
-  if (call.form === "json") call.io.out(JSON.stringify({ result }));
-  else if (result !== undefined) call.io.out(formatJson(result, 2));
-  else call.io.out(body.kind === "query" ? "undefined" : "done");
+  const absent = body.kind === "query" ? "undefined" : "done";
+  call.print(
+    { result },
+    result === undefined ? [absent] : formatJson(result, 2),
+  );
   return EXIT.ok;
 }
 
@@ -142,11 +144,9 @@ function adviseRetry(error: unknown, key: string): ExitError {
   }. To retry a command without running it twice, add ${
     quoteWords([`--idempotency-key=${key}`])
   }`;
-  const failure = new ExitError(EXIT.failed, message, error);
-  const { json } = error instanceof ExitError ? error : failure;
-  const details = { ...JSON.parse(json).error, message, idempotencyKey: key };
-  failure.json = JSON.stringify({ error: details });
-  return failure;
+  const known = error instanceof ExitError ? JSON.parse(error.json).error : {};
+  const fields = { ...known, message, idempotencyKey: key };
+  return new ExitError(EXIT.failed, message, error, fields);
 }
 
 async function sendRepair(

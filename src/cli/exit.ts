@@ -24,6 +24,11 @@ export const EXIT = {
 
 export type CliExitCode = typeof EXIT[keyof typeof EXIT];
 
+const JSON_CODES: Partial<Record<CliExitCode, string>> = {
+  [EXIT.usage]: "usage",
+  [EXIT.data]: "refused",
+};
+
 /** Ends the program with a message and an exit code. */
 export class ExitError extends Error {
   readonly exitCode: CliExitCode;
@@ -31,21 +36,18 @@ export class ExitError extends Error {
   /** What the program prints with `--json` instead of the message. */
   json: string;
 
+  /** @param fields Further fields of the error in `json`, or a more specific `code`. */
   constructor(
     exitCode: CliExitCode,
     message: string,
     cause?: unknown,
-    json?: string,
+    fields?: object,
   ) {
     super(message, cause === undefined ? undefined : { cause });
     this.name = "ExitError";
     this.exitCode = exitCode;
-    const code = exitCode === EXIT.usage
-      ? "usage"
-      : exitCode === EXIT.data
-      ? "refused"
-      : "failed";
-    this.json = json ?? JSON.stringify({ error: { code, message } });
+    const code = JSON_CODES[exitCode] ?? "failed";
+    this.json = JSON.stringify({ error: { code, message, ...fields } });
   }
 }
 

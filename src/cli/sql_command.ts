@@ -95,24 +95,18 @@ async function send(
   call: Invocation,
   body: string | Uint8Array<ArrayBuffer>,
 ): Promise<CliExitCode> {
-  const { form, io, servers } = call;
+  const { io, servers } = call;
   const init = { method: "POST", body, timeoutMs: RESPONSE_MS };
   const request = servers.read("/sql", sqlOutputSchema, init).catch(explain);
   const output = await showProgress(io, () => "running", request);
   const { changes, isTruncated, results } = output;
-  if (form === "json") io.out(JSON.stringify(output));
-  else {
-    for (const { columns, rows } of results) {
-      io.out(
-        formatTable(
-          [columns, ...rows].map((row) =>
-            row.map((cell) => formatCell("", cell))
-          ),
-        ),
-      );
-    }
-    if (changes !== undefined) io.out(`rows changed: ${changes}`);
-  }
+  const lines = results.flatMap(({ columns, rows }) =>
+    formatTable(
+      [columns, ...rows].map((row) => row.map((cell) => formatCell("", cell))),
+    )
+  );
+  if (changes !== undefined) lines.push(`rows changed: ${changes}`);
+  call.print(output, lines);
   if (isTruncated) {
     const data = suggest("data", ["TABLE"], { json: true });
     io.err(

@@ -35,12 +35,10 @@ export async function runTool(
     const message = isOurs
       ? formatFor(call.reader, phraseOf(error))
       : `Cannot run "${call.name}": ${describeIoError(error)}`;
-    throw new ExitError(
-      toExitCode(error),
-      message,
-      error,
-      toJson(error, message),
-    );
+    const fields = isRaftError(error)
+      ? { code: error.code, file: error.file, offset: error.offset }
+      : {};
+    throw new ExitError(toExitCode(error), message, error, fields);
   }
 }
 
@@ -49,10 +47,4 @@ function toExitCode(error: unknown): CliExitCode {
   const isRefused = error instanceof ToolError ||
     isRaftError(error, "locked") || isRaftError(error, "identityMismatch");
   return isRefused ? EXIT.data : EXIT.failed;
-}
-
-function toJson(error: unknown, message: string): string | undefined {
-  if (!isRaftError(error)) return undefined;
-  const { code, file, offset } = error;
-  return JSON.stringify({ error: { code, message, file, offset } });
 }
