@@ -71,6 +71,11 @@ export function unavailable(
   return new HttpError(503, code, message, { details, headers });
 }
 
+/** Creates the error for a malformed request. */
+export function badRequest(message: Words): HttpError {
+  return new HttpError(400, "badRequest", message);
+}
+
 export function noSuchGroup(
   group: number | string,
   movedTo?: string,

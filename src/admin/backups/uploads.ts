@@ -11,7 +11,7 @@
 import { RaftError } from "../../contracts/errors.ts";
 import { noop } from "../../util/tasks.ts";
 import { within } from "../../util/timers.ts";
-import { HttpError, unavailable } from "../http_error.ts";
+import { badRequest, HttpError, unavailable } from "../http_error.ts";
 import type { UploadBody } from "../schemas.ts";
 
 export const MAX_RESTORES = 4;
@@ -100,9 +100,7 @@ class Upload {
   ): Promise<UploadBody> {
     const end = part.reduce((sum, { length }) => sum + length, at);
     if (end > this.#bytes) {
-      throw new HttpError(
-        400,
-        "badRequest",
+      throw badRequest(
         `Cannot accept the part: it ends at byte ${end}, expected at most ${this.#bytes}`,
       );
     }

@@ -14,7 +14,7 @@ import {
 } from "../../contracts/call_stats.ts";
 import { type CallsBody, callsSchema } from "../schemas.ts";
 import type { HostView } from "./host_view.ts";
-import { shareOperation } from "./share_operation.ts";
+import { askAll, shareOperation } from "./share_operation.ts";
 
 type Calls = CallsBody["calls"];
 
@@ -30,22 +30,14 @@ export function callSurvey(
     output: callsSchema.shape.calls,
     run: listOwn,
   });
-  const askAll = async (): Promise<CallsBody> => {
-    const { id: self, members } = view.get().status();
-    const ids = [...new Set([self, ...members.map(({ id }) => id)])];
-    const reports = await Promise.all(
-      ids.map((id) =>
-        ask({ group: view.first, id, timeoutMs: RESPONSE_MS }, null)
-          .catch(() => undefined)
-      ),
-    );
-    const calls = sumByName(reports.flatMap((report) => report ?? []));
-    return { calls, missing: ids.filter((_, at) => !reports[at]) };
+  const survey = async (): Promise<CallsBody> => {
+    const { missing, responses } = await askAll(view.get(), ask, RESPONSE_MS);
+    return { calls: sumByName(responses.flat()), missing };
   };
   // Concurrent callers share one survey, so that they cannot flood the peers.
   let asking: Promise<CallsBody> | undefined;
   return async (showsStatements) => {
-    asking ??= askAll().finally(() => asking = undefined);
+    asking ??= survey().finally(() => asking = undefined);
     const { calls, missing } = await asking;
     const hidden = showsStatements ? "sql" : "statement";
     return { calls: calls.filter(({ kind }) => kind !== hidden), missing };

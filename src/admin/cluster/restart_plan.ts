@@ -12,6 +12,7 @@ import { describeGroups } from "../../util/describe_groups.ts";
 import { nameGroup } from "../../util/group_selector.ts";
 import { noop } from "../../util/tasks.ts";
 import type { HostView, ViewedGroup } from "./host_view.ts";
+import type { Operations } from "./operations.ts";
 import { type PeerOperation, shareOperation } from "./share_operation.ts";
 import { unavailable } from "../http_error.ts";
 import { RESERVATION_MS, shareReservations } from "./reservations.ts";
@@ -55,18 +56,20 @@ const readinessSchema = z.object({
 /**
  * Reports the readiness of this host whenever another member makes a plan.
  *
- * @returns A function that asks the members in a list, and makes the plan. If
+ * @returns A function that asks all members, and makes the plan. If
  *   it is given a member that may stop, it also reserves that member.
  */
 export function restartPlanner(
   view: HostView,
+  operations: Operations,
   timeoutMs: number,
-): (list: MembersBody, stopping?: number) => Promise<RestartPlanBody> {
+): (stopping?: number) => Promise<RestartPlanBody> {
   const { change: reserve, findHolder } = shareReservations(view);
   // A member must give up in time for its response to arrive.
   const readiness = shareReadiness(view, findHolder, Math.ceil(timeoutMs / 2));
   const plan = createPlanner(view, readiness, timeoutMs);
-  return async (list, id) => {
+  return async (id) => {
+    const list = await operations.listMembers(view.first);
     if (id === undefined) return await plan(list);
     const holder = crypto.randomUUID();
     // The plan shows whether this has worked. A member that is down may stop.
@@ -158,14 +161,8 @@ function createPlanner(
           const { hasCaughtUp: ready, holder, unreadyGroup } = found;
           const expected = id === own?.id ? own.holder : null;
           const isReserved = holder !== expected;
-          return {
-            id,
-            role,
-            leader,
-            ready,
-            unreadyGroup,
-            ...isReserved && { isReserved },
-          };
+          const state = { id, role, leader, ready, unreadyGroup };
+          return isReserved ? { ...state, isReserved } : state;
         } catch (error) {
           if (
             role === "witness" && await runsMember(view, address, timeoutMs)
@@ -309,13 +306,11 @@ export function planRestart(
   };
   const planned = members.map((member) => {
     const shortage = findShortage(member);
-    return shortage === null
-      ? { ...member, reason: findObstacle(member), permanent: false }
-      : {
-        ...member,
-        reason: `${shortage}; add a voter first`,
-        permanent: true,
-      };
+    const permanent = shortage !== null;
+    const reason = permanent
+      ? `${shortage}; add a voter first`
+      : findObstacle(member);
+    return { ...member, reason, permanent };
   });
   return planned.sort((a, b) =>
     Number(a.leader) - Number(b.leader) || a.id - b.id

@@ -112,6 +112,27 @@ export function shareOperation<Input, Output>(
   };
 }
 
+/**
+ * Asks all members of a group, and `own` even if it has not joined yet. Returns
+ * the responses that arrive in time, and the members that have sent none.
+ */
+export async function askAll<Output>(
+  own: AnyGroup,
+  ask: PeerOperation<null, Output>,
+  timeoutMs: number,
+): Promise<{ responses: Output[]; missing: number[] }> {
+  const { group, members } = own.status();
+  const ids = [...new Set(members.map(({ id }) => id)).add(own.id)];
+  const results = await Promise.all(
+    ids.map((id) => ask({ group, id, timeoutMs }, null).catch(() => undefined)),
+  );
+  const responses = results.filter((result) => result !== undefined);
+  return {
+    responses,
+    missing: ids.filter((_, at) => results[at] === undefined),
+  };
+}
+
 /** Returns true if an operation reached a host that does not serve it. */
 export function hasNoAdminApp({ cause }: Error): boolean {
   return isRaftError(cause, "responderFailed");

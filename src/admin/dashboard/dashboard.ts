@@ -4,7 +4,6 @@
  * @module
  */
 import * as z from "zod";
-import type { AnyGroup } from "../../host/raft_group.ts";
 import {
   findDatabase,
   hasTables,
@@ -12,6 +11,7 @@ import {
 } from "../cluster/host_view.ts";
 import type { AdminSettings } from "../options.ts";
 import {
+  askAll,
   type PeerOperation,
   shareOperation,
 } from "../cluster/share_operation.ts";
@@ -178,7 +178,8 @@ export class Dashboard {
   async #refresh(): Promise<void> {
     const { hasLinks, title } = this.#options;
     const member = this.#view.find();
-    const reports = this.#keep(member ? await this.#askAll(member) : []);
+    const asked = member && await askAll(member, this.#report, REPORT_MS);
+    const reports = this.#keep(asked?.responses ?? []);
     const own = member && reports.get(member.id);
     const listed = this.#view.list();
     const withData = listed.find(({ member }) =>
@@ -211,10 +212,9 @@ export class Dashboard {
   }
 
   /** Stores new reports, and returns each member's latest. */
-  #keep(responses: readonly (Report | undefined)[]): Reports {
+  #keep(responses: readonly Report[]): Reports {
     const arrivedAt = performance.now();
     for (const report of responses) {
-      if (report === undefined) continue;
       const last = this.#reports.get(report.id)?.behindMs ?? 0;
       const now = Date.now() - report.at;
       // Ignore jitter in the skew, or event times would shift with each report.
@@ -230,18 +230,6 @@ export class Dashboard {
           at: event.at + behindMs,
         })),
       }]),
-    );
-  }
-
-  /** Returns `undefined` for each member that does not respond in time. */
-  #askAll(member: AnyGroup): Promise<(Report | undefined)[]> {
-    const ids = new Set(member.status().members.map(({ id }) => id));
-    const { first: group } = this.#view;
-    return Promise.all(
-      [...ids.add(member.id)].map((id) =>
-        this.#report({ group, id, timeoutMs: REPORT_MS }, null)
-          .catch(() => undefined)
-      ),
     );
   }
 }

@@ -3,6 +3,7 @@
  *
  * @module
  */
+import { isRaftError } from "../../contracts/errors.ts";
 
 /**
  * Length of a time slot. A report contains the sum of the requests in each
@@ -22,7 +23,7 @@ export interface Slot {
   failed: number;
 }
 
-/** Counts the requests of the last two minutes. */
+/** Counts the requests of the last two minutes, as metrics of a host. */
 export class Traffic {
   /** The non-empty slots of each kind, by slot number. */
   readonly #slots = {
@@ -37,9 +38,9 @@ export class Traffic {
     slot.totalMs += ms;
   }
 
-  /** Counts a request that has failed because of the cluster. */
-  failed(kind: "read" | "write"): void {
-    this.#current(kind).failed += 1;
+  /** Ignores invalid and aborted calls, which say nothing about the cluster. */
+  failed(kind: "read" | "write", error: unknown): void {
+    if (isRaftError(error) && error.retryable) this.#current(kind).failed += 1;
   }
 
   /** Returns the latest complete slots, oldest first; `null` without requests. */

@@ -76,21 +76,6 @@ function isQuorumLagging({ commitIndex, lastIndex, members }: Report): boolean {
   return commitIndex < lastIndex && storing.length * 2 <= voters.length;
 }
 
-/**
- * Searches all reports for a member's client address. Members know it only for
- * connected peers, and two followers may not be connected.
- */
-function findClientAddress(
-  id: number,
-  reports: readonly Report[],
-): string | null {
-  for (const { members } of reports) {
-    const found = members.find((member) => member.id === id)?.clientAddress;
-    if (found) return found;
-  }
-  return null;
-}
-
 function describeMember(
   member: Report["members"][number],
   observer: Report,
@@ -100,7 +85,11 @@ function describeMember(
   },
 ) {
   const { address, id, lastContactMs, role: kind } = member;
-  const clientAddress = findClientAddress(id, [observer, ...reports.values()]);
+  // Members know the client addresses only of connected peers, and two followers
+  // may not be connected.
+  const clientAddress = [observer, ...reports.values()]
+    .flatMap(({ members }) => members)
+    .find((one) => one.id === id && one.clientAddress)?.clientAddress ?? null;
   const last = reports.get(id);
   const report = last?.ageMs === 0 && last.stopped === null ? last : undefined;
   // A new leader does not know yet what a silent member has stored.
@@ -240,9 +229,6 @@ export function mergeEvents(reports: Reports): EventLine[] {
   const first = new Map<string, number>();
   return [...reports.values()].flatMap(({ events }) => events)
     .sort((a, b) => a.at - b.at)
-    .filter(({ id, text }) => {
-      if (!first.has(text)) first.set(text, id);
-      return first.get(text) === id;
-    })
+    .filter(({ id, text }) => first.getOrInsert(text, id) === id)
     .slice(-MAX_EVENTS).reverse();
 }

@@ -13,7 +13,12 @@ import { findJsonLoss } from "../../codec/kinds/json.ts";
 import { isRaftError } from "../../contracts/errors.ts";
 import { type BodyReader, checkValueCount } from "../../http/body_reader.ts";
 import type { Guard, RouteAccess } from "./guard.ts";
-import { describeFailure, HttpError, NOT_CACHED } from "../http_error.ts";
+import {
+  badRequest,
+  describeFailure,
+  HttpError,
+  NOT_CACHED,
+} from "../http_error.ts";
 import { type ErrorBody, errorSchema } from "../schemas.ts";
 
 /** About twice the size of the largest valid membership change. */
@@ -155,7 +160,7 @@ function checkJson(body: string): void {
   checkValueCount(body);
   const change = findJsonLoss(body);
   if (change === undefined) return;
-  throw new HttpError(400, "badRequest", `Cannot read the request: ${change}`);
+  throw badRequest(`Cannot read the request: ${change}`);
 }
 
 /** Fails with 413 if the body is too large, and with 400 if it is not UTF-8. */
@@ -166,7 +171,7 @@ export function readText(
 ): Promise<string> {
   return bodies.text(request, maxBytes).catch((error) => {
     if (!isRaftError(error, "invalidCommand")) throw error;
-    throw new HttpError(400, "badRequest", error.message);
+    throw badRequest(error.message);
   });
 }
 
@@ -190,19 +195,13 @@ export function refuseInvalid(
   if (result.success) return;
   const { error: { issues }, target } = result;
   const [what, part] = PARTS[target];
+  const refuse = (why: string) => badRequest(`Cannot read the ${what}: ${why}`);
   // A misspelled field causes two issues: an unknown field and a missing field.
-  for (const issue of issues) {
-    if (issue.code !== "unrecognized_keys") continue;
-    const message = `Cannot read the ${what}: unknown ${part} "${
-      issue.keys[0]
-    }"`;
-    throw new HttpError(400, "badRequest", message);
-  }
+  const unknown = issues.find((issue) => issue.code === "unrecognized_keys");
+  if (unknown) throw refuse(`unknown ${part} "${unknown.keys[0]}"`);
   for (const [name, values] of Object.entries(context.req.queries())) {
     if (target !== "query" || values?.length === 1) continue;
-    const message =
-      `Cannot read the query: the parameter "${name}" is repeated`;
-    throw new HttpError(400, "badRequest", message);
+    throw refuse(`the parameter "${name}" is repeated`);
   }
   const [issue] = issues;
   const where = issue?.path.length ? `${issue.path.join(".")}: ` : "";

@@ -23,7 +23,7 @@ import {
   route,
   writeHeaders,
 } from "../http/route.ts";
-import { HttpError, requireQuorum } from "../http_error.ts";
+import { badRequest, HttpError, requireQuorum } from "../http_error.ts";
 import { MAX_PART_BYTES, uploadSchema } from "../schemas.ts";
 import { Uploads } from "../backups/uploads.ts";
 import { isInstance } from "../../util/realm.ts";
@@ -237,7 +237,7 @@ function requireMoves(view: HostView): Moves {
 /** Rethrows an error of `Catalog.create` with its HTTP status. */
 function refuseCreation(error: unknown): never {
   if (isInstance(error, RangeError) || isInstance(error, TypeError)) {
-    throw new HttpError(400, "badRequest", phraseOf(error));
+    throw badRequest(phraseOf(error));
   }
   throw error;
 }

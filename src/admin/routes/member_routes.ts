@@ -127,17 +127,14 @@ function addStatusRoutes(app: OpenAPIHono, parts: Parts): void {
     }
     return c.json({ ready: true }, 200);
   });
-  app.openapi(
-    {
-      ...route("get", "/status", guard, "read"),
-      summary: "Returns the status of this member",
-      responses: returns(statusSchema),
-    },
-    (c) => {
-      const status = view.get(resolveGroup(c, view)).status();
-      return c.json(describeStatus(status, view), 200);
-    },
-  );
+  app.openapi({
+    ...route("get", "/status", guard, "read"),
+    summary: "Returns the status of this member",
+    responses: returns(statusSchema),
+  }, (c) => {
+    const status = view.get(resolveGroup(c, view)).status();
+    return c.json(describeStatus(status, view), 200);
+  });
   app.openapi({
     ...route("get", "/explain", guard, "inspect"),
     summary: "Explains why reads and writes are failing",
@@ -149,15 +146,13 @@ function addStatusRoutes(app: OpenAPIHono, parts: Parts): void {
     const reasons = all.map(String);
     return c.json({ serving, reasons, ...listParts(all) }, 200);
   });
-  app.openapi(
-    {
-      ...route("get", "/members", guard, "inspect"),
-      summary: "Lists the members, as the leader sees them",
-      responses: returns(membersSchema),
-    },
-    async (c) =>
-      c.json(await operations.listMembers(resolveGroup(c, view)), 200),
-  );
+  app.openapi({
+    ...route("get", "/members", guard, "inspect"),
+    summary: "Lists the members, as the leader sees them",
+    responses: returns(membersSchema),
+  }, async (c) => {
+    return c.json(await operations.listMembers(resolveGroup(c, view)), 200);
+  });
 }
 
 function addChangeRoutes(app: OpenAPIHono, parts: Parts): void {

@@ -21,7 +21,7 @@ import { messageOf } from "../../../contracts/errors.ts";
 import { limitChunks } from "../../../http/body_reader.ts";
 import { ReadPause } from "../../../util/read_pause.ts";
 import { sleep } from "../../../util/timers.ts";
-import { describeFailure, HttpError, NOT_CACHED } from "../../http_error.ts";
+import { badRequest, describeFailure, NOT_CACHED } from "../../http_error.ts";
 import type { Connections } from "./connections.ts";
 
 /**
@@ -160,7 +160,7 @@ export function createHttpServer(
       hostname: "localhost",
       autoCleanupIncoming: false,
       overrideGlobalObjects: false,
-      errorHandler: badRequest,
+      errorHandler: refuseMalformed,
     },
   );
   const pause = new ReadPause(nextTurn);
@@ -265,8 +265,8 @@ function discard(incoming: IncomingMessage): void {
   incoming.removeAllListeners("data").removeAllListeners("resume").resume();
 }
 
-function badRequest(error: unknown): Response {
-  const failure = new HttpError(400, "badRequest", messageOf(error));
+function refuseMalformed(error: unknown): Response {
+  const failure = badRequest(messageOf(error));
   const { body, status } = describeFailure(failure, "GET");
   const headers = { "cache-control": NOT_CACHED };
   return Response.json(body, { status, headers });

@@ -39,7 +39,7 @@ import {
   TIMERS,
 } from "../../../machines/define/timers/timer_table.ts";
 import { parseOrNull } from "../../../util/parse_json.ts";
-import { HttpError } from "../../http_error.ts";
+import { badRequest, HttpError } from "../../http_error.ts";
 import { type PageBody, type PageQuery, parseKeyText } from "./schemas.ts";
 
 /** A running member, or a backup. */
@@ -94,7 +94,7 @@ export async function readPage(
   if (table === KEYS) {
     const message =
       `Cannot browse ${KEYS}: the keys are stored only as digests`;
-    throw new HttpError(400, "badRequest", message);
+    throw badRequest(message);
   }
   const tables = (await source.list()).filter(({ name }) => name !== KEYS);
   requireTable(tables.map(({ name }) => name), table);
@@ -111,7 +111,7 @@ export async function readPage(
   if (mismatch !== undefined) {
     const message =
       `Cannot read ${table}: the prefix has the wrong type: ${mismatch}`;
-    throw new HttpError(400, "badRequest", message);
+    throw badRequest(message);
   }
   const { describe, ...layout } = LAYOUTS.get(table) ?? ROWS;
   const next = formatCursor(scope, Buffer.from(last, "utf16le"));
@@ -146,7 +146,7 @@ export function readCursor(
   if (text !== undefined) return Buffer.from(text, "base64url");
   const message =
     `Cannot read ${table}: \`after\` must be the \`next\` cursor of an earlier page of the same query`;
-  throw new HttpError(400, "badRequest", message);
+  throw badRequest(message);
 }
 
 export function requireTable(names: string[], table: string): void {
@@ -198,8 +198,7 @@ async function findIndexBounds(
     );
   }
   if (key !== undefined) {
-    const message = `Cannot use the index ${id} with a key: use a prefix`;
-    throw new HttpError(400, "badRequest", message);
+    throw badRequest(`Cannot use the index ${id} with a key: use a prefix`);
   }
   if (prefix === "") return ALL;
   // Whether 12 means 12 or "12" depends on the first values of the index.
@@ -257,6 +256,6 @@ export function parseOrRefuse<T>(parse: () => T): T {
   try {
     return parse();
   } catch (error) {
-    throw new HttpError(400, "badRequest", messageOf(error));
+    throw badRequest(messageOf(error));
   }
 }

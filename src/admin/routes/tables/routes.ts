@@ -50,7 +50,7 @@ import {
   route,
   writeHeaders,
 } from "../../http/route.ts";
-import { HttpError, requireQuorum } from "../../http_error.ts";
+import { badRequest, HttpError, requireQuorum } from "../../http_error.ts";
 import { parseOrRefuse, readPage, type TableSource } from "./pages.ts";
 import {
   callResultSchema,
@@ -208,24 +208,25 @@ function addCallRoute(app: OpenAPIHono, parts: Parts): void {
       parseOrRefuse(() => fromJson(call.input))
     );
     const methods = findMethods(member, call);
+    const isCommand = methods === member.commands;
     const { caller, name } = call;
     const options = {
       timeoutMs,
       ...caller !== undefined && { caller },
-      ...methods === member.commands && keyOption(c.req.valid("header")),
+      ...isCommand && keyOption(c.req.valid("header")),
     };
     const run = (): Promise<unknown> =>
       bodies.admit(() => Reflect.get(methods, name)(input, options))
-        .catch(methods === member.commands ? refuseCall : refuseQuery);
+        .catch(isCommand ? refuseCall : refuseQuery);
     const action = caller === undefined
       ? `call ${name}`
       : `call ${name} as ${JSON.stringify(caller)}`;
-    const result = methods === member.commands
+    const result = isCommand
       ? await audit(c, member, action, run)
       : caller === undefined
       ? await run()
       : await audit(c, member, action, run, "operatorRead");
-    const kind = methods === member.commands ? "command" : "query";
+    const kind = isCommand ? "command" : "query";
     return await bodies.admit(() =>
       c.json({ kind, result: toOptionalJson(result) } as const, 200)
     );
@@ -303,8 +304,7 @@ function findMethods(
   const reason = found === undefined
     ? `expected one of ${all.flatMap(Object.keys).join(", ")}`
     : phrase`it is both a command and a query, so set ${nameOption("kind")}`;
-  const message = phrase`Cannot call ${name}: ${reason}`;
-  throw new HttpError(400, "badRequest", message);
+  throw badRequest(phrase`Cannot call ${name}: ${reason}`);
 }
 
 function refuseCall(error: unknown): never {

@@ -10,7 +10,7 @@ import { toJson } from "../../../codec/json.ts";
 import { quoteName, quoteText } from "../../../codec/sql_text.ts";
 import type { SqlAccess } from "../../../contracts/sql_access.ts";
 import { MAX_PAGE_ROWS } from "../../../machines/define/browse.ts";
-import { HttpError } from "../../http_error.ts";
+import { badRequest } from "../../http_error.ts";
 import { phrase, type Words } from "../../../util/phrase.ts";
 import { suggest } from "../../../util/suggestions.ts";
 import { formatCursor, readCursor, requireTable } from "./pages.ts";
@@ -102,9 +102,8 @@ function toLiteral([column]: KeyPart): string {
 }
 
 function parseCursor(query: PageQuery, key: KeyPart[]): string[] | undefined {
-  const action = `Cannot read ${query.table}`;
   const refuse = (why: Words) =>
-    new HttpError(400, "badRequest", phrase`${action}: ${why}`);
+    badRequest(phrase`Cannot read ${query.table}: ${why}`);
   if (query.key !== undefined || query.index !== undefined || query.prefix) {
     throw refuse(phrase`to filter an SQL table, use ${suggest("sql")}`);
   }
