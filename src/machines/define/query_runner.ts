@@ -25,6 +25,7 @@ import {
 import { parseCall, parseInput, toErrorReply } from "./calls.ts";
 import type { ForkSource } from "./leader/fork_state.ts";
 import { assertReadable, upgradeForQueries } from "./releases/migrations.ts";
+import type { ReleaseCheck } from "./releases/release_check.ts";
 import { requestPins } from "./releases/repair.ts";
 import { PageBudget } from "./state/page_budget.ts";
 import { withoutPromise } from "./state/state_view.ts";
@@ -53,7 +54,7 @@ type QuerySource = Pick<
 export class QueryRunner {
   readonly #source: QuerySource;
   readonly #subscriptions: Subscriptions;
-  readonly #findProblem: () => string | undefined;
+  readonly #checkStatus: () => ReleaseCheck["status"];
   /**
    * A locally upgraded copy, which queries read until the group itself
    * upgrades.
@@ -65,15 +66,14 @@ export class QueryRunner {
    */
   readonly #provisional = new WeakMap<object, NamedCall>();
 
-  /** @param findProblem Returns why the release cannot serve the state, if so. */
   constructor(
     source: QuerySource,
     subscriptions: Subscriptions,
-    findProblem: () => string | undefined,
+    checkStatus: () => ReleaseCheck["status"],
   ) {
     this.#source = source;
     this.#subscriptions = subscriptions;
-    this.#findProblem = findProblem;
+    this.#checkStatus = checkStatus;
   }
 
   /** Must be called whenever the store changes. */
@@ -177,8 +177,15 @@ export class QueryRunner {
   #readableStore(): Store {
     const { release, store, view } = this.#source;
     assertReadable(store, release);
-    const problem = this.#findProblem();
+    const { checkedPercent, problem } = this.#checkStatus();
     if (problem !== undefined) throw new RaftError("machineFailed", problem);
+    // A lookup would miss those rows until the check reaches them.
+    if (checkedPercent !== undefined && store.hasUnindexedRows) {
+      throw new RaftError(
+        "releaseRefused",
+        "Cannot read: the member's release cannot convert or index some stored rows. The release check will name them",
+      );
+    }
     const { stored } = store.versions;
     if (stored === 0 || stored === release.version) return store;
     return this.#upgraded ??= upgradeForQueries(store, release, view);

@@ -117,6 +117,15 @@ export class Store implements Tables {
     return sum;
   }
 
+  /** True if an index omits a row, because the release cannot convert or index it. */
+  get hasUnindexedRows(): boolean {
+    return this.#tables.values().some(({ indexes, tree }) =>
+      indexes?.indexing.indexes.some((index) =>
+        indexes.entriesOf(index).size < tree.size
+      )
+    );
+  }
+
   /** The memory that the indexes need in addition. It varies among releases. */
   get indexBytes(): number {
     let sum = 0;

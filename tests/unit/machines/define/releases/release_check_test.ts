@@ -163,6 +163,51 @@ describe("the check of a release", () => {
       );
     }));
 
+  it("lets no query miss a row that the release cannot index", () =>
+    withWallClock(() => {
+      const shop = (convert?: (row: { slot: number }) => unknown) =>
+        defineMachine({
+          state: {
+            seats: new Table({
+              key: z.int(),
+              row: z.object({ slot: z.any() }),
+              indexes: { bySlot: { on: ["slot"] } },
+            }),
+          },
+          commands: {
+            fill: {
+              input: z.int(),
+              run({ seats }, from) {
+                for (let slot = from; slot < from + 500; slot++) {
+                  seats.set(slot, { slot });
+                }
+              },
+            },
+            remove: {
+              input: z.int(),
+              run: ({ seats }, at) => seats.delete(at),
+            },
+          },
+          queries: { count: ({ seats }) => seats.index("bySlot").count() },
+          ...(convert &&
+            { version: 2, migrations: { 2: { seats: convert } } }) as object,
+        });
+      const faults = [() => JSON.parse("{"), () => ({ slot: [] })];
+      for (const fault of faults) {
+        const leader = new Leader(shop());
+        for (let from = 0; from < 5_000; from += 500) leader.call("fill", from);
+        const follower = new Leader(
+          shop((row) => row.slot === 4_999 ? fault() : row),
+        );
+        assert(follow(follower, leader).checkedPercent !== undefined);
+        assertCode(assertThrows(() => follower.ask("count")), "releaseRefused");
+
+        leader.call("remove", 4_999);
+        assert(follow(follower, leader).checkedPercent !== undefined);
+        assertEquals(follower.ask("count"), 4_999);
+      }
+    }));
+
   it("fails after it has passed, until every bad row is repaired or deleted", () =>
     withWallClock(() => {
       const [leader, follower] = [filled(), new Leader(strict)];
