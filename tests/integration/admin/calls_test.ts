@@ -1,5 +1,6 @@
 /** Tests the counts of calls by name, in the admin app, the metrics and `balsa`. */
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
+import { readFileSync } from "node:fs";
 import { describe, it } from "node:test";
 import { adminApp } from "@balsa/raft/admin";
 import { startCatalog } from "@balsa/raft/catalog";
@@ -149,6 +150,9 @@ describe("The counts of calls", () => {
         assertMatch(out, /^query +1 +0 .* 62% ! +text$/m);
         assertMatch(out, /^query +1 +0 [^!]* scan$/m);
         assertMatch(out, /^member 3 is not included$/m);
+        const titles = (text) => /^KIND.*/m.exec(text)?.[0].split(/ +/);
+        const runbook = readFileSync("docs/runbooks/slow.md", "utf8");
+        assertEquals(titles(out), titles(runbook));
         const json = await balsa("calls", "--json", "--endpoint", url);
         assertEquals(JSON.parse(json.out).missing, [3]);
       });

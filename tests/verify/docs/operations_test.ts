@@ -88,10 +88,13 @@ const SHARED: readonly string[] = [
   "Find the problem",
 ];
 
+/** It needs named calls and Prometheus. calls_test.ts checks its table. */
+const SLOW_PAGE = "docs/runbooks/slow.md";
+
 const PAGES = [
   ...[...Deno.readDirSync("docs/runbooks")].map(({ name }) =>
     `docs/runbooks/${name}`
-  ).filter((page) => page !== TENANT_PAGE),
+  ).filter((page) => page !== TENANT_PAGE && page !== SLOW_PAGE),
   "docs/deployment/admin.md",
   "docs/deployment/production.md",
 ];
