@@ -106,6 +106,9 @@ describe("WorkerHost", () => {
       plain.startGroup({ ...options, id: 3, machine: machines.journal() }),
     ]);
     assert(first !== undefined && second !== undefined);
+    // Five threads of one process run their first handshakes at once, which must
+    // not use up the deadline of the first call.
+    await Promise.all([first.ready, second.ready, third.ready]);
     return { first, second, third };
   }
 
