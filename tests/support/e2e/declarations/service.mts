@@ -15,7 +15,7 @@ import { adminApp, limitBodies } from "@balsa/raft/admin";
 import { type Catalog, startCatalog } from "@balsa/raft/catalog";
 import { connect } from "@balsa/raft/client";
 import { KvMachine, withLock } from "@balsa/raft/machines/kv";
-import { drainable, startMember } from "@balsa/raft/member";
+import { drainable, reloadable, startMember } from "@balsa/raft/member";
 import { rpcApp } from "@balsa/raft/rpc";
 import { SimRandom, simulate } from "@balsa/raft/simulator";
 import {
@@ -69,6 +69,7 @@ export const newUsers = defineMachine({
 
 export const state = newUsers().inspect((state) => state);
 export const member = await startMember({ machine: newUsers() });
+export const getMember = reloadable("users", () => Promise.resolve(member));
 export const client = connect<typeof newUsers>("/rpc");
 export const cluster = await startTestCluster(newUsers);
 export const restarted = await cluster.restart(1, newUsers);
