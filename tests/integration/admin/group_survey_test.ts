@@ -1,7 +1,8 @@
 /** What an operator sees of the tenants of a catalog. */
+import { writeFileSync } from "node:fs";
 import { it } from "node:test";
 import { setImmediate } from "node:timers";
-import { assert, assertEquals, assertMatch } from "@std/assert";
+import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { adminApp, scheduleBackups } from "@balsa/raft/admin";
 import { KvMachine } from "@balsa/raft/machines/kv";
 import type { Hono } from "hono";
@@ -22,6 +23,7 @@ import {
 import { startTenants } from "../../support/catalog/tenants.ts";
 import { assertMentions } from "../../support/messages.ts";
 import { present } from "../../support/present.ts";
+import { temporaryDirectory } from "../../support/temporary_directory.ts";
 import { sleep, until } from "../../support/waiting.ts";
 import { readDashboard, runCli } from "./operator_view.ts";
 
@@ -190,10 +192,16 @@ it("errors and explanations lead to the server that cannot start a group", () =>
       "on that member",
     );
     assertRefused(await call(broken, "GET /backup"), 503, "notMember");
-    assertMentions(
-      (await call(broken, "GET /data")).text,
-      "is the catalog",
-      "--group",
+    // Only the command line has that flag. The dashboard shows the server's text.
+    const { text } = await call(broken, "GET /data");
+    assert(text.includes("is the catalog") && !text.includes("--group"), text);
+    const tokenFile = `${temporaryDirectory()}/token`;
+    writeFileSync(tokenFile, TOKEN, { mode: 0o600 });
+    const listing = runCli(broken, "data", `--token-file=${tokenFile}`);
+    await assertRejects(
+      () => listing,
+      Error,
+      "choose another group with --group",
     );
 
     await catalog.member.transferLeadership(2);
