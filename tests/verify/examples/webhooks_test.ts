@@ -75,7 +75,9 @@ describe(`the program in ${PAGE}`, () => {
   /** Runs the README's shell commands that contain `text`. */
   function follow(text: string, env = {}): Promise<string> {
     const lines = readFileSync(PAGE, "utf8").split("\n")
-      .filter((line) => /^(deno|curl|echo) /.test(line) && line.includes(text));
+      .filter((line) =>
+        /^(deno|curl|printf) /.test(line) && line.includes(text)
+      );
     present(lines[0]);
     return shell(lines.join("\n"), env);
   }
