@@ -109,7 +109,7 @@ export const newWebhooks = defineMachine({
         const delivery = state.deliveries.get([tenant, id]);
         if (delivery?.status !== "pending") return;
         delivery.status = isSent ? "sent" : "failed";
-        // Only the latest finished deliveries stay, so a backlog frees room as it drains.
+        // Keep only the latest finished deliveries, so that the table stays small.
         state.deliveries.deleteRange({
           prefix: [tenant],
           to: [tenant, id + 1],

@@ -13,8 +13,8 @@ import { RaftError } from "../contracts/errors.ts";
 export const MINOR_RELEASE: number = 2;
 
 /**
- * The release that a storage without a release record counts as. The first two
- * releases need no record, because no rollback from them can skip a release.
+ * The release that is assumed if a storage has no release record. The first two
+ * releases write none, because no rollback from them can skip a release.
  */
 export const UNRECORDED_RELEASE = 2;
 

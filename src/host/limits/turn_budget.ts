@@ -116,7 +116,7 @@ export class TurnBudget {
   }
 
   /**
-   * Runs synchronous work now, or in a later turn after its queue's earlier work.
+   * Runs synchronous work now, or queues it for a later turn.
    * It takes a callback instead of returning a permit, because all waiters
    * would see time left before the first one has begun. The work runs in the
    * caller's asynchronous context.
