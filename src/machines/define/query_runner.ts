@@ -54,7 +54,7 @@ type QuerySource = Pick<
 export class QueryRunner {
   readonly #source: QuerySource;
   readonly #subscriptions: Subscriptions;
-  readonly #checkStatus: () => ReleaseCheck["status"];
+  readonly #getCheck: () => ReleaseCheck;
   /**
    * A locally upgraded copy, which queries read until the group itself
    * upgrades.
@@ -69,11 +69,11 @@ export class QueryRunner {
   constructor(
     source: QuerySource,
     subscriptions: Subscriptions,
-    checkStatus: () => ReleaseCheck["status"],
+    getCheck: () => ReleaseCheck,
   ) {
     this.#source = source;
     this.#subscriptions = subscriptions;
-    this.#checkStatus = checkStatus;
+    this.#getCheck = getCheck;
   }
 
   /** Must be called whenever the store changes. */
@@ -177,10 +177,12 @@ export class QueryRunner {
   #readableStore(): Store {
     const { release, store, view } = this.#source;
     assertReadable(store, release);
-    const { checkedPercent, problem } = this.#checkStatus();
+    const { status, toleratesBadRows } = this.#getCheck();
+    const { checkedPercent, problem } = status;
     if (problem !== undefined) throw new RaftError("machineFailed", problem);
     // A lookup would miss those rows until the check reaches them.
-    if (checkedPercent !== undefined && store.hasUnindexedRows) {
+    const mayRefuse = checkedPercent !== undefined && !toleratesBadRows;
+    if (mayRefuse && store.hasUnindexedRows) {
       throw new RaftError(
         "releaseRefused",
         "Cannot read: the member's release cannot convert or index some stored rows. The release check will name them",

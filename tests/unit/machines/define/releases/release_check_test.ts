@@ -208,6 +208,36 @@ describe("the check of a release", () => {
       }
     }));
 
+  it("lets a rollback serve at once, although it cannot index a row", async () => {
+    const notes = (indexes: object) =>
+      defineMachine({
+        state: {
+          notes: new Table({
+            key: z.int(),
+            row: z.object({ text: z.string() }),
+            indexes,
+          } as never) as Table<number, { text: string }>,
+        },
+        commands: {
+          add: {
+            input: z.string(),
+            run: ({ notes }, text) => void notes.set(notes.size, { text }),
+          },
+        },
+        queries: { size: ({ notes }) => notes.size },
+      });
+    const indexed = notes({ byText: { on: ["text"] } });
+    const leader = new Leader(indexed);
+    leader.call("add", "short");
+    await leader.restart(notes({}));
+    assertEquals(leader.check(), undefined);
+    leader.runAllDue();
+    leader.call("add", "x".repeat(5_000));
+    await leader.restart(indexed);
+    assertEquals(hooksOf(leader.machine).versions().checkedPercent, 0);
+    assertEquals(leader.ask("size"), 2);
+  });
+
   it("fails after it has passed, until every bad row is repaired or deleted", () =>
     withWallClock(() => {
       const [leader, follower] = [filled(), new Leader(strict)];
